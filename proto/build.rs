@@ -26,8 +26,9 @@ const FILES: [&str; 20] = [
 ];
 
 /// The request messages that can gain fields. Rust programs construct the others as struct literals.
-const EXTENSIBLE: [&str; 9] = [
+const EXTENSIBLE: [&str; 10] = [
     "ApplyPlanWithOptionsRequest",
+    "ForgetCheckRequest",
     "GetBindingRequest",
     "GetOffSiteBackupsRequest",
     "GetPlanWithOptionsRequest",

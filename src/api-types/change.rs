@@ -81,6 +81,11 @@ document! {
         /// Whether the approval no longer counts because the approver's token was revoked or lost
         /// the `approve` permission.
         lapsed: bool,
+        /// Why the approval of a pending proposal counts neither as a person nor as a required check.
+        /// Otherwise omitted.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(required = false)]
+        warning: Option<String> => non_empty,
     }
 }
 

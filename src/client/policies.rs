@@ -18,4 +18,10 @@ impl Client {
         /// Lists the policies of the namespaces that the caller can read.
         read(Effect::Read) list_policies(ListPoliciesRequest) -> ListPoliciesResponse;
     }
+
+    newer_calls! {
+        policies, "forgetting a check";
+        /// Lets a name count as a person again, except under the policies that list it as a check.
+        call(Effect::Change) forget_check(ForgetCheckRequest) -> PolicyResponse;
+    }
 }

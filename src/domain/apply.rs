@@ -325,6 +325,7 @@ fn execute_operation<R: Reader + ?Sized>(
             Ok(Outcome::RolledBack { entry: writer.rollback(rollback)? })
         }
         Operation::SetPolicy(set) => approvals::table::set(writer, set),
+        Operation::ForgetCheck(name) => approvals::checks::forget(writer, name),
         Operation::Txn(txn) => transact(writer, txn),
         Operation::Erase(erase) => erase.apply(writer.store),
         Operation::AddEnvironment(name) => environments::add(writer.store, &mut writer.meta, *name),

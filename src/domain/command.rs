@@ -146,6 +146,8 @@ pub enum Operation {
     RemoveEnvironment(Environment),
     /// Creates, replaces or deletes an approval policy.
     SetPolicy(SetPolicy),
+    /// Lets a name count as a person again, except under the policies that list it as a check.
+    ForgetCheck(String),
     /// Compacts the change log.
     Compact(Compact),
     /// Records that the notifications for all earlier revisions have been handled.
@@ -625,6 +627,7 @@ impl Operation {
             | Self::PutRole(_)
             | Self::DeleteRole(_)
             | Self::LiftBan(_)
+            | Self::ForgetCheck(_)
             | Self::StartKeyRotation(_)
             | Self::SetAuditRetention(_) => vec![Need::Everywhere(Action::Auth)],
             Self::Record(events) => events.iter().flat_map(|event| event.needs()).collect(),

@@ -100,11 +100,13 @@ pub enum AuditKind {
     ClusterRestore,
     /// A secret was compared with another value or with a schema, which can confirm a guess.
     SecretCompare,
+    /// A name that was a check counts as a person again.
+    PolicyForgetCheck,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 47] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -151,6 +153,7 @@ impl AuditKind {
         Self::EnvironmentRemove,
         Self::ClusterRestore,
         Self::SecretCompare,
+        Self::PolicyForgetCheck,
     ];
 
     /// Returns the name used in the API.
@@ -202,6 +205,7 @@ impl AuditKind {
             Self::EnvironmentRemove => "environment.remove",
             Self::ClusterRestore => "cluster.restore",
             Self::SecretCompare => "secret.compare",
+            Self::PolicyForgetCheck => "policy.forget_check",
         }
     }
 

@@ -136,7 +136,9 @@ features! {
     /// namespace and key of a schema.
     CompleteAudit,
     /// A rollout keeps the review of its start, and a timed promotion stores that review.
-    RolloutReviews;
+    RolloutReviews,
+    /// A policy makes a name a check only in its own namespaces, and a check can be forgotten.
+    ScopedChecks;
 }
 
 impl Feature {

@@ -519,8 +519,18 @@ pub(crate) fn approval_policy_range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     page(approval_policies(prefix), None)
 }
 
+/// Returns the key that marks a name as a check in all namespaces.
 pub(crate) fn check_name(name: &str) -> Vec<u8> {
     join(APPROVAL_POLICIES, &[&[2], name.as_bytes()])
+}
+
+/// Returns the key that marks a name as a check in a namespace and its descendants.
+pub(crate) fn scoped_check_name(name: &str, namespace: &str) -> Vec<u8> {
+    join(APPROVAL_POLICIES, &[&[3], name.as_bytes(), &[END], namespace.as_bytes()])
+}
+
+pub(crate) fn scoped_check_range(name: &str) -> (Vec<u8>, Vec<u8>) {
+    page(scoped_check_name(name, ""), None)
 }
 
 /// Returns the range of schemas in a namespace, limited to keys that start with `prefix` and sort

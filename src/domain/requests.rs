@@ -321,6 +321,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
             _ => return Err(Rejection::IdempotencyKeyReused.into()),
         },
         Operation::SetPolicy(_)
+        | Operation::ForgetCheck(_)
         | Operation::Erase(_)
         | Operation::AddEnvironment(_)
         | Operation::RemoveEnvironment(_)

@@ -56,6 +56,7 @@ impl Command {
             Operation::PutRole(role) => role_size(role),
             Operation::RevokeToken(text)
             | Operation::DeleteRole(text)
+            | Operation::ForgetCheck(text)
             | Operation::LiftBan(text) => text.len(),
             Operation::Identity(operation) => wire::Identity::from(operation).encoded_len(),
             Operation::Ban(order) => order.address.len() + order.reason.len(),
@@ -110,6 +111,7 @@ impl Command {
             Operation::SetPolicy(set) => {
                 set.validate().and(check_text("comment", &set.comment, limits::COMMENT_BYTES_MAX))
             }
+            Operation::ForgetCheck(name) => check_line("name", name, limits::TOKEN_NAME_BYTES_MAX),
             Operation::BootstrapCluster(cluster) => validate_cluster(cluster),
             Operation::RegisterNode(node) | Operation::AddNode(AddNode { node }) => {
                 validate_node(node)

@@ -77,6 +77,7 @@ impl command::Command {
             Operation::Identity(operation) => operation.format(),
             Operation::Record(events) => events.iter().map(|event| event.format()).fold(2, u8::max),
             Operation::SetPolicy(_) => Feature::ApprovalPolicies.format(),
+            Operation::ForgetCheck(_) => Feature::ScopedChecks.format(),
             Operation::Set(set) => set.format(),
             Operation::Rollback(rollback) if rollback.resealed.is_none() => COMMAND_FORMAT_OLDEST,
             Operation::Txn(txn) => {
@@ -441,7 +442,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96, 97, 98, 99"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96, 97, 98, 99, 100"
     )]
     kind: Option<CommandKind>,
 }
@@ -520,6 +521,8 @@ pub(crate) enum CommandKind {
     AddEnvironment(String),
     #[prost(string, tag = "99")]
     RemoveEnvironment(String),
+    #[prost(string, tag = "100")]
+    ForgetCheck(String),
 }
 
 impl From<&command::Command> for Command {
@@ -554,6 +557,7 @@ impl From<&Operation> for CommandKind {
             Operation::Erase(erase) => Self::Erase(erase.into()),
             Operation::AddEnvironment(name) => Self::AddEnvironment(name.to_string()),
             Operation::RemoveEnvironment(name) => Self::RemoveEnvironment(name.to_string()),
+            Operation::ForgetCheck(name) => Self::ForgetCheck(name.clone()),
             Operation::Compact(compact) => Self::Compact(*compact),
             Operation::AdvanceAuditNotifications(next) => Self::AdvanceAuditNotifications(*next),
             Operation::AdvanceNotifications(revision) => Self::AdvanceNotifications(*revision),
@@ -636,6 +640,7 @@ impl TryFrom<CommandKind> for Operation {
                 Self::RemoveEnvironment(Environment::parse(&name)?)
             }
             CommandKind::SetPolicy(set) => Self::SetPolicy(set.try_into()?),
+            CommandKind::ForgetCheck(name) => Self::ForgetCheck(name),
             CommandKind::Compact(compact) => Self::Compact(compact),
             CommandKind::AdvanceAuditNotifications(next) => Self::AdvanceAuditNotifications(next),
             CommandKind::AdvanceNotifications(revision) => Self::AdvanceNotifications(revision),

@@ -44,12 +44,43 @@ fn nearer_policy_only_adds_requirements() {
 #[test]
 fn check_stays_a_check_after_its_policy_is_gone() {
     let cli = team();
-    cli.ok("policy set other --env production --check evals").omits("warning");
+    cli.ok("policy set shop --env production --check evals").omits("warning");
     cli.ok("policy set typo --env production --check evls").says("no token or workload binding");
-    cli.fails("policy set other --env production", 1, "requires evals and 1 approval; to weaken");
-    cli.ok("policy delete other --env production --bypass unused");
+    cli.fails("policy set shop --env production", 1, "requires evals and 1 approval; to weaken");
+    cli.ok("policy delete shop --env production --bypass unused");
     let id = propose(&cli, "set shop/bot limit 2 --env production");
     approve(&cli, &id, "evals").prints("is waiting for 1 approval");
+}
+
+#[test]
+fn check_of_another_team_does_not_disable_a_reviewer() {
+    let cli = team();
+    cli.ok("policy set blog --env staging --check ben");
+    assert_eq!(cli.json("whoami --token-file ben")["approval"], "reviewer");
+    let id = propose(&cli, "set shop/bot limit 2 --env production");
+    approve(&cli, &id, "ben").prints("was applied");
+
+    cli.add_token("job", "--service --role editor");
+    cli.ok("policy set blog --env production --check job");
+    let id = propose(&cli, "set shop/bot limit 3 --env production");
+    approve(&cli, &id, "job").prints("is waiting for 1 approval").says("job is a service");
+}
+
+#[test]
+fn administrator_turns_a_mistaken_check_back_into_a_person() {
+    let cli = team();
+    cli.ok("policy set * --env staging --check ben");
+    cli.ok("policy delete * --env staging --bypass mistake");
+    let first = propose(&cli, "set shop/bot limit 2 --env production");
+    approve(&cli, &first, "ben").prints("is waiting").says("policy forget-check ben");
+
+    cli.fails("policy forget-check ben --token-file ada", 1, "PERMISSION_DENIED");
+    cli.ok("policy forget-check ben");
+    cli.fails("policy forget-check ben", 1, "check ben not found");
+    cli.ok("audit list --type policy.forget_check").prints("ben");
+    cli.ok(&format!("change show {first}")).prints("ben approved as a check");
+    let second = propose(&cli, "set shop/bot limit 3 --env production");
+    approve(&cli, &second, "ben").prints("was applied").omits("warning");
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub(crate) fn change(change: Change) -> v1::Change {
         comment: approval.comment,
         time: Some(timestamp(approval.time_ms)),
         lapsed: approval.lapsed,
+        warning: approval.warning.unwrap_or_default(),
     });
     v1::Change {
         id,

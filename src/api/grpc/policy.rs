@@ -43,6 +43,15 @@ impl PolicyService for Handlers {
         Ok(Response::new(v1::PolicyResponse { revision }))
     }
 
+    async fn forget_check(
+        &self,
+        request: Request<v1::ForgetCheckRequest>,
+    ) -> Reply<v1::PolicyResponse> {
+        let (context, message) = self.open(request)?;
+        let revision = self.ok(self.0.forget_check(&context, &message.name).await)?;
+        Ok(Response::new(v1::PolicyResponse { revision }))
+    }
+
     async fn get_effective_policy(
         &self,
         request: Request<v1::GetEffectivePolicyRequest>,

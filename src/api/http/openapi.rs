@@ -87,6 +87,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(changes::list, changes::propose))
         .routes(routes!(changes::get, changes::decide))
         .routes(routes!(policies::list))
+        .routes(routes!(policies::forget_check))
         .routes(routes!(policies::get, policies::set, policies::delete))
         .routes(routes!(clients::list))
         .routes(routes!(clients::report, clients::leave))

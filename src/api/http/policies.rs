@@ -181,6 +181,20 @@ pub(super) async fn delete(call: Call<EnvOnly>, headers: Headers) -> HandlerResu
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// Forget a check
+///
+/// Lets a name count as a person again, except under the enforced policies that list it as a check.
+/// Requires the `auth` permission.
+#[utoipa::path(
+    delete, path = "/api/v1/auth/checks/{name}", tag = "changes", operation_id = "forgetCheck",
+    params(("name" = String, Path, description = "The name that a policy has listed as a check.")),
+    responses((status = 204, description = "The check was forgotten"), WriteErrors)
+)]
+pub(super) async fn forget_check(call: Call) -> HandlerResult {
+    call.service.forget_check(&call.context(), &call.path.name("name")?).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
 fn set_request(
     call: &Call<EnvOnly>,
     headers: &Headers,

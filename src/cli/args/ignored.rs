@@ -42,6 +42,7 @@ impl Command {
             Self::Token(command) => matches!(command, Tokens::Create(_)),
             Self::Binding(command) => matches!(command, Bindings::Create(_)),
             Self::Context(command) => matches!(command, Contexts::Set(_)),
+            Self::Policy(command) => !matches!(command, Policies::ForgetCheck { .. }),
             // `role put` rejects the option.
             Self::Role(command) => matches!(command, Roles::Put(_)),
             Self::Get(_)
@@ -61,7 +62,6 @@ impl Command {
             | Self::Export(_)
             | Self::Run(_)
             | Self::Change(_)
-            | Self::Policy(_)
             | Self::Rollout(_)
             | Self::Clients(_)
             | Self::Check(_)
@@ -81,7 +81,7 @@ impl Command {
             | Self::Ban(Bans::Lift { .. })
             | Self::Binding(Bindings::Delete { .. })
             | Self::Context(Contexts::Use { .. } | Contexts::Delete { .. })
-            | Self::Policy(Policies::Delete { .. })
+            | Self::Policy(Policies::Delete { .. } | Policies::ForgetCheck { .. })
             | Self::Role(Roles::Delete { .. })
             | Self::Token(Tokens::Revoke { .. })
             | Self::Cluster(Cluster::DebugLogs { .. })

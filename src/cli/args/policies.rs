@@ -40,8 +40,8 @@ pub(crate) enum Policies {
         /// Number of people who must approve a proposal.
         #[arg(long, value_name = "N", default_value_t = 1)]
         approvals: u32,
-        /// Token or workload binding of an automated check that must also approve. That name never
-        /// counts as a person again. Can be repeated.
+        /// Token or workload binding of an automated check that must also approve. That name stops
+        /// counting as a person in NS, until `policy forget-check`. Can be repeated.
         #[arg(long = "check", alias = "checks", value_name = "NAME", value_delimiter = ',')]
         checks: Vec<String>,
         /// Comment to record in the audit log.
@@ -66,5 +66,13 @@ pub(crate) enum Policies {
         namespace: String,
         #[command(flatten)]
         bypass: Bypass,
+    },
+    /// Let a name that was passed to --check count as a person again.
+    ///
+    /// The name stays a check under the policies that still list it. Requires the `auth` permission.
+    ForgetCheck {
+        /// Name of the person's token.
+        #[arg(value_name = "NAME")]
+        name: String,
     },
 }

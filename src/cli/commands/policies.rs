@@ -44,7 +44,18 @@ pub(crate) async fn run(session: &Session, command: Policies) -> anyhow::Result<
             say!("deleted the approval policy for {namespace} in {environment}");
             Ok(())
         }
+        Policies::ForgetCheck { name } => forget_check(session, name).await,
     }
+}
+
+async fn forget_check(session: &Session, name: String) -> anyhow::Result<()> {
+    let mut request = v1::ForgetCheckRequest::default();
+    request.name.clone_from(&name);
+    session.client.forget_check(request).await?;
+    say!(
+        "{name} is now a check only under the policies that list it; see `llm-config policy list`"
+    );
+    Ok(())
 }
 
 async fn show(session: &Session, namespace: String) -> anyhow::Result<()> {

@@ -180,7 +180,9 @@ export const change = shape<models.Change>({
   proposedAt: date,
   operations: list(operation),
   compare: list(shape<models.ChangeCondition>({ key: string, version: integer })),
-  approvals: list(shape<models.Approval>({ name: string, comment: string, time: date, lapsed: flag })),
+  approvals: list(
+    shape<models.Approval>({ name: string, comment: string, time: date, lapsed: flag, warning: optionalString }),
+  ),
   waitsFor: list(string),
   outdated: list(string),
   decision: nullable(string),

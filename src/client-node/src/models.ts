@@ -131,6 +131,8 @@ export interface Approval {
   readonly comment: string;
   readonly time: Date;
   readonly lapsed: boolean;
+  /** Why the approval counts neither as a person nor as a required check. Otherwise empty. */
+  readonly warning?: string;
 }
 
 /** A proposal. `comment` is the reason for the proposal, and `revision` is the revision of its latest update. */

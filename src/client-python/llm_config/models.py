@@ -155,13 +155,14 @@ class Approval:
     """An approval of a proposal.
 
     A `lapsed` approval no longer counts, because the approver's token was revoked or lost the
-    required permission.
+    required permission. `warning` says why an approval counts neither as a person nor as a required check.
     """
 
     name: str
     comment: str
     time: datetime
     lapsed: bool = False
+    warning: str = ""
 
 
 @dataclass(frozen=True)

@@ -106,9 +106,10 @@ async fn reviewers(call: &ConsoleCall, change: &Change) -> Result<Markup> {
             ul.timeline {
                 @for approval in &proposal.approvals {
                     li {
-                        @if approval.lapsed { (badge("bad", "lapsed")) } @else { (badge("good", "approved")) } " " (text(&approval.by.name))
+                        @if approval.lapsed { (badge("bad", "lapsed")) } @else if approval.warning.is_some() { (badge("warn", "not counted")) } @else { (badge("good", "approved")) } " " (text(&approval.by.name))
                         small { (relative_time(approval.time_ms)) @if !approval.comment.is_empty() { ": " (text(&approval.comment)) } }
                         @if approval.lapsed { small { "No longer has permission to approve" } }
+                        @if let Some(warning) = &approval.warning { small { (text(warning)) } }
                     }
                 }
                 @for missing in &change.waits_for {

@@ -8,6 +8,7 @@
 //! passes through the `guard`, which rejects a protected write unless its command has a
 //! [`Clearance`].
 
+pub(crate) mod checks;
 pub(crate) mod guard;
 pub(crate) mod table;
 
@@ -21,8 +22,9 @@ use crate::names::{Environment, InvalidArgument, Namespace, check_line};
 use crate::store::{Reader, StoreError};
 use crate::{environments, limits};
 
+pub use checks::{is_check, is_check_anywhere, is_check_everywhere};
 pub use guard::{affected, bypass_needs, check_ahead};
-pub use table::{above, all, first, is_check, within};
+pub use table::{above, all, first, within};
 
 /// The name that selects all namespaces.
 pub const ALL_NAMESPACES: &str = "*";

@@ -1,10 +1,9 @@
 //! Stores approval policies. A namespace has one record for all of its environments, so finding the
 //! policies for a write takes one lookup per ancestor.
 
-use bytes::Bytes;
 use prost::Message;
 
-use super::{ALL_NAMESPACES, ApprovalPolicy, Approvals, PolicyScope, SetPolicy};
+use super::{ALL_NAMESPACES, ApprovalPolicy, Approvals, PolicyScope, SetPolicy, checks};
 use crate::feature::Feature;
 use crate::names::{Environment, InvalidArgument, Namespace};
 use crate::outcome::{Outcome, Rejection};
@@ -142,12 +141,6 @@ pub fn within<R: Reader + ?Sized>(
     Ok(policies)
 }
 
-/// Returns whether any policy has ever required a check with this name. Names are kept, so that
-/// removing a check from a policy doesn't turn the check into a person.
-pub fn is_check<R: Reader + ?Sized>(reader: &R, name: &str) -> Result<bool, StoreError> {
-    Ok(reader.get(&keys::check_name(name))?.is_some())
-}
-
 pub(crate) fn set<R: Reader + ?Sized>(
     writer: &mut Writer<'_, '_, R>,
     set: &SetPolicy,
@@ -173,10 +166,7 @@ pub(crate) fn set<R: Reader + ?Sized>(
     }
     if let Some(required) = &set.required {
         for name in &required.checks {
-            writer.store.put(
-                keys::check_name(name),
-                Bytes::copy_from_slice(&[Feature::ApprovalPolicies.format()]),
-            );
+            checks::remember(writer, name, &set.scope);
         }
         record.policies.push(PolicyMessage {
             // The audit log keeps the comment.

@@ -109,6 +109,7 @@ fn audit_event(
             (AuditKind::PolicySet, set.audit_detail())
         }
         Operation::SetPolicy(set) => (AuditKind::PolicyDelete, set.audit_detail()),
+        Operation::ForgetCheck(name) => (AuditKind::PolicyForgetCheck, name.clone()),
         Operation::Erase(_) => (AuditKind::ConfigErase, String::new()),
         Operation::AddEnvironment(name) => (AuditKind::EnvironmentAdd, name.to_string()),
         Operation::RemoveEnvironment(name) => (AuditKind::EnvironmentRemove, name.to_string()),

@@ -48,6 +48,9 @@ pub struct Approval {
     /// counts.
     #[serde(skip)]
     pub lapsed: bool,
+    /// Why the approval counts neither as a person nor as a required check.
+    #[serde(skip)]
+    pub warning: Option<String>,
 }
 
 impl Person {
@@ -157,6 +160,7 @@ impl Approval {
             self_named: !caller.has_assigned_name,
             is_check: false,
             lapsed: false,
+            warning: None,
         }
     }
 

@@ -3,6 +3,7 @@
 use llm_config_domain::{
     Address, ApprovalPolicy, Approvals, Environment, Namespace, Reader, approvals, environments,
 };
+use llm_config_values::shell_quoted;
 
 use super::advisory;
 use super::people::{Approval, ReviewContext};
@@ -52,24 +53,60 @@ impl Requirements {
         Ok(found)
     }
 
-    /// Counts the approvals that haven't lapsed, and marks those that came from a check. The mark is
-    /// stored with the proposal, so removing the check from a policy doesn't turn it into a person.
-    fn count<'a, R: Reader + ?Sized>(
+    /// Marks an approval that came from a check. The mark is stored with the proposal, so removing
+    /// the check from an advisory policy doesn't turn it into a person.
+    fn mark_check<R: Reader + ?Sized>(
         &self,
         state: &R,
-        given: impl Iterator<Item = &'a mut Approval>,
-    ) -> Result<Approvals> {
-        let mut received = Approvals::default();
-        for approval in given.filter(|approval| !approval.lapsed) {
-            let check = self.check_name(approval).map(str::to_owned);
-            if let Some(name) = check {
-                approval.is_check |=
-                    self.advisory_checks.contains(&name) || approvals::is_check(state, &name)?;
-                received.checks.extend(approval.is_check.then_some(name));
-            }
-            received.people += u32::from(!approval.is_check && !approval.is_automated());
+        namespace: &Namespace,
+        approval: &mut Approval,
+    ) -> Result<()> {
+        let Some(name) = self.check_name(approval) else { return Ok(()) };
+        let is_advisory_check = self.advisory_checks.iter().any(|check| check == name);
+        if is_advisory_check || approvals::is_check(state, name, namespace)? {
+            approval.is_check = true;
         }
-        Ok(received)
+        Ok(())
+    }
+
+    /// Counts the approvals that haven't lapsed.
+    fn count<'a>(&self, approvals: impl IntoIterator<Item = &'a Approval>) -> Approvals {
+        let mut received = Approvals::default();
+        for approval in approvals.into_iter().filter(|approval| !approval.lapsed) {
+            if approval.is_check {
+                received.checks.extend(self.check_name(approval).map(str::to_owned));
+            } else if !approval.is_automated() {
+                received.people += 1;
+            }
+        }
+        received
+    }
+
+    /// Explains why an approval that hasn't lapsed satisfies no requirement.
+    fn warning<R: Reader + ?Sized>(
+        &self,
+        state: &R,
+        namespace: &Namespace,
+        approval: &Approval,
+    ) -> Result<Option<String>> {
+        let received = self.count([approval]);
+        let is_required = received.checks.iter().any(|name| self.combined.checks.contains(name));
+        if received.people > 0 || is_required {
+            return Ok(None);
+        }
+        let name = &approval.by.name;
+        let reason = if approval.is_automated() {
+            "is a service, and not a required check".to_owned()
+        } else if approvals::is_check(state, name, namespace)? {
+            format!(
+                "counts only as a check, because a policy has listed that name as one; if {name} is a person, an \
+                 administrator can run `llm-config policy forget-check {}`",
+                shell_quoted(name)
+            )
+        } else {
+            "approved as a check, which this proposal doesn't require".to_owned()
+        };
+        Ok(Some(format!("{name} {reason}")))
     }
 
     /// Returns the check that an approval can satisfy. Only an advisory policy can list an SSO user
@@ -106,15 +143,18 @@ impl Requirements {
         for approval in &mut change.proposal.approvals {
             let environments = approval.environments(state, &change.namespace, review)?;
             approval.lapsed = !deciding.iter().any(|at| environments.contains(at));
-            reviewers.push((approval, environments));
+            approval.warning = None;
+            if !approval.lapsed {
+                self.mark_check(state, &change.namespace, approval)?;
+                approval.warning = self.warning(state, &change.namespace, approval)?;
+            }
+            reviewers.push((&*approval, environments));
         }
-        change.received =
-            self.count(state, reviewers.iter_mut().map(|(approval, _)| &mut **approval))?;
+        change.received = self.count(reviewers.iter().map(|(approval, _)| *approval));
         let mut missing = self.combined.without(&change.received);
         for (environment, required) in reached {
-            let counted =
-                reviewers.iter_mut().filter(|(_, allowed)| allowed.contains(&environment));
-            let received = self.count(state, counted.map(|(approval, _)| &mut **approval))?;
+            let counted = reviewers.iter().filter(|(_, allowed)| allowed.contains(&environment));
+            let received = self.count(counted.map(|(approval, _)| *approval));
             missing.combine(&required.without(&received));
         }
         change.waits_for = match &self.invalid {

@@ -243,7 +243,7 @@ impl Service {
         let note = format!(
             "binding {old} matches the same jobs, so all of them get the roles of both bindings and the name {name}; use `--claim` to tell them apart"
         );
-        if name != old && !context.force && approvals::is_check(&view, old)? {
+        if name != old && !context.force && approvals::is_check_anywhere(&view, old)? {
             let reason = format!("the check {old} could no longer pass: {note}");
             return Err(ServiceError::AccessAtRisk { reason });
         }

@@ -88,10 +88,23 @@ fn approval_kind<R: Reader + ?Sized>(state: &R, caller: &Caller) -> Result<&'sta
     Ok(match (caller.kind, caller.has_assigned_name) {
         _ if !can_approve => "none",
         (CallerKind::Service, true) => "check",
-        (CallerKind::Person, true) if approvals::is_check(state, &caller.name)? => "check",
+        (CallerKind::Person, true) if is_always_check(state, caller)? => "check",
         (CallerKind::Person, _) => "reviewer",
         (CallerKind::Service | CallerKind::Agent, _) => "none",
     })
+}
+
+/// Returns whether the caller's name is a check in every namespace whose proposals they can read.
+fn is_always_check<R: Reader + ?Sized>(state: &R, caller: &Caller) -> Result<bool> {
+    let Some(roots) = caller.rights.readable_roots().filter(|roots| !roots.is_empty()) else {
+        return Ok(approvals::is_check_everywhere(state, &caller.name)?);
+    };
+    for root in &roots {
+        if !approvals::is_check(state, &caller.name, root)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 impl Service {

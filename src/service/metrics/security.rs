@@ -21,7 +21,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 47] = [
+const AUDIT_TYPES: [&str; 48] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -62,6 +62,7 @@ const AUDIT_TYPES: [&str; 47] = [
     "environment.remove",
     "policy.bypass",
     "policy.delete",
+    "policy.forget_check",
     "policy.set",
     "schema.delete",
     "schema.put",

@@ -15,7 +15,7 @@ use crate::commands::plans::{self, report};
 use crate::error::{Usage, WaitFailed, is_unimplemented, rejection};
 use crate::output::proposal::{missing_approvals, print_pending, state};
 use crate::output::view::views;
-use crate::output::{self, cell, name, table};
+use crate::output::{self, cell, name, one_line, table};
 use crate::session::Session;
 use crate::session::hints::{self, NOTE_TIMEOUT};
 use crate::session::pagination::{self, PAGE_LIMIT};
@@ -270,6 +270,11 @@ async fn decide(session: &Session, args: Decide, decision: &str) -> anyhow::Resu
         idempotency_key: args.idempotency_key,
     };
     let change = Change::from(session.client.decide(request).await?);
+    if change.decision.is_none() {
+        for warning in change.approvals.iter().filter_map(|approval| approval.warning.as_deref()) {
+            say!("{}", one_line(&review::uncounted(warning)));
+        }
+    }
     session.output.print_text(&change, |change| state(change) + "\n")?;
     Ok(change)
 }

@@ -47,6 +47,11 @@ pub(crate) fn rollout(op: &ChangeOperation) -> Option<(&str, Rollout<'_>)> {
     Some((op.key.strip_prefix(PREFIX)?, Rollout::read(op.value.as_ref()?.as_str().as_bytes())?))
 }
 
+/// Formats the server's warning about an approval.
+pub(super) fn uncounted(warning: &str) -> String {
+    format!("warning: an approval doesn't count: {warning}")
+}
+
 pub(super) fn format_header(change: &Change) -> String {
     let Change { proposed_by, proposed_at, comment, .. } = change;
     let mut lines =
@@ -56,6 +61,7 @@ pub(super) fn format_header(change: &Change) -> String {
         let colon = if approval.comment.is_empty() { "" } else { ": " };
         let (name, time, comment) = (&approval.name, &approval.time, &approval.comment);
         lines.push(format!("approved by {name} at {time}{lapsed}{colon}{comment}"));
+        lines.extend(approval.warning.as_deref().map(uncounted));
     }
     lines.extend(change.compare.iter().map(|condition| match condition.version {
         0 => format!("requires {} to be unset in this environment", condition.key),

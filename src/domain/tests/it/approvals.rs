@@ -1,10 +1,10 @@
 //! Tests that the state machine enforces approval policies.
 
-use llm_config_domain::approvals::{Approved, Review, production_or_protected};
+use llm_config_domain::approvals::{self, Approved, Review, production_or_protected};
 use llm_config_domain::{
     Address, Applied, Approvals, Basis, BootstrapCluster, Clearance, Command, Compact, Delete,
-    Environment, Feature, JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set,
-    SetPolicy, Transition, Txn, TxnOp, query,
+    Environment, Feature, JsonValue, MemoryStore, Namespace, Operation, Origin, PolicyScope,
+    Rejection, Set, SetPolicy, Transition, Txn, TxnOp, query,
 };
 
 const PLAN: &str = r#"{"value":2,"from":0,"share":10}"#;
@@ -257,6 +257,45 @@ fn timed_promotion_keeps_the_review_of_the_start() {
             assert_eq!(promoted.review.as_deref(), expected, "{start_format} {format} {steps}");
         }
     }
+}
+
+fn check_policy(namespace: &str, checks: &[&str]) -> Operation {
+    let scope = PolicyScope::parse(namespace, Environment::Production).unwrap();
+    let checks = checks.iter().map(|name| name.to_string()).collect();
+    let required = Some(Approvals { people: 1, checks });
+    Operation::SetPolicy(SetPolicy { scope, required, comment: String::new() })
+}
+
+/// Returns the namespaces in which `bob` is a check.
+fn check_namespaces(store: &Store) -> Vec<&'static str> {
+    let is_check = |name: &&str| {
+        approvals::is_check(&store.0, "bob", &Namespace::parse(name).unwrap()).unwrap()
+    };
+    ["blog", "blog/news", "blogs", "shop"].into_iter().filter(is_check).collect()
+}
+
+#[test]
+fn check_stays_within_the_namespaces_of_its_policy() {
+    let mut store = Store::with([Operation::Upgrade(9), check_policy("blog", &["bob"])]);
+    store.run(check_policy("blog", &[]), Some(Clearance::Bypass("mistake".into()))).unwrap();
+    assert_eq!(check_namespaces(&store), ["blog", "blog/news"]);
+
+    store.run(check_policy("shop", &["bobby"]), None).unwrap();
+    store.run(Operation::ForgetCheck("bob".into()), None).unwrap();
+    assert_eq!(check_namespaces(&store), [""; 0]);
+    assert!(approvals::is_check_anywhere(&store.0, "bobby").unwrap());
+    assert_eq!(store.run(Operation::ForgetCheck("bob".into()), None), Err(Rejection::NotFound));
+}
+
+#[test]
+fn check_from_an_earlier_format_applies_everywhere_until_it_is_forgotten() {
+    let mut store =
+        Store::with([Operation::Upgrade(8), check_policy("blog", &["bob"]), Operation::Upgrade(9)]);
+    assert_eq!(check_namespaces(&store), ["blog", "blog/news", "blogs", "shop"]);
+    let forget = Operation::ForgetCheck("bob".into());
+    assert_eq!(Command::new("ada", forget.clone()).format(), 9);
+    store.run(forget, None).unwrap();
+    assert_eq!(check_namespaces(&store), ["blog", "blog/news"], "the policy still lists the check");
 }
 
 #[test]

@@ -97,6 +97,18 @@ impl Service {
         self.counted(context, "policies", work).await
     }
 
+    /// Lets `name` count as a person again, except under the enforced policies that list it as a
+    /// check. Fails without the `auth` permission, or if no such policy has ever listed the name.
+    pub async fn forget_check(&self, context: &Context, name: &str) -> Result<u64> {
+        let work = async {
+            let operation = Operation::ForgetCheck(name.to_owned());
+            let not_found = format!("check {name} not found");
+            self.administer(context, operation, AuditKind::PolicyForgetCheck, &not_found).await?;
+            Ok(self.replica().applied_revision())
+        };
+        self.counted(context, "policies", work).await
+    }
+
     /// Like [`Self::set_policy`], for a client that sends back an effective policy. Changes nothing
     /// if that policy is still accurate, because storing it would copy inherited requirements, or
     /// protect a namespace that is unprotected.

@@ -134,6 +134,7 @@ POST /api/v1/auth/users/block <- {"user": "unknown"}
 POST /api/v1/auth/users/unblock <- {"user": "unknown"}
 POST /api/v1/auth/users/delete <- {"user": "unknown"}
 GET /api/v1/environments
+DELETE /api/v1/auth/checks/{name}
 PUT /api/v1/environments/{name}
 DELETE /api/v1/environments/{name}
 GET /api/v1/auth/roles
@@ -256,6 +257,7 @@ fn grpc_probes() -> Vec<Probe> {
         "PolicyService/ListPolicies": ListPoliciesRequest();
         "PolicyService/GetEffectivePolicy": GetEffectivePolicyRequest(namespace: ns, environment: env);
         "PolicyService/DeletePolicy": DeletePolicyRequest(namespace: ns, environment: env);
+        "PolicyService/ForgetCheck": ForgetCheckRequest(name: "created");
         "PolicyService/SetPolicy":
             SetPolicyRequest(namespace: format!("{ns}/protected"), environment: env);
         "ClientService/Report": ReportRequest(namespace: ns, environment: env, id: "77");
