@@ -242,6 +242,7 @@ fn command(
             expected_version,
             declassify: false,
             rollout_users: Vec::new(),
+            attachment: None,
         })
     };
     let command = Command::new("client", write);

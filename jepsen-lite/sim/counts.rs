@@ -149,6 +149,7 @@ fn put(tick: u64) -> Submission {
         expected_version: None,
         declassify: false,
         rollout_users: Vec::new(),
+        attachment: None,
     };
     let id = format!("{tick:032}");
     let origin = Origin { request_id: id.clone(), node: 1, ..Origin::default() };

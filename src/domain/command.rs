@@ -7,6 +7,8 @@
 //! Types that contain only numbers and strings are protobuf messages themselves. The remaining
 //! types have a corresponding message in `wire`. Field numbers must never change.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -223,6 +225,8 @@ pub struct Set {
     pub declassify: bool,
     /// If the write starts a rollout, the users who get its candidate first.
     pub rollout_users: Vec<String>,
+    /// See [`crate::Entry::attachment`].
+    pub attachment: Option<Arc<str>>,
 }
 
 /// Deletes an entry.
@@ -471,6 +475,7 @@ impl Set {
             expected_version: None,
             declassify: false,
             rollout_users: Vec::new(),
+            attachment: None,
         }
     }
 }

@@ -104,6 +104,7 @@ mod tests {
             rollout: None,
             review: None,
             is_erased: false,
+            attachment: None,
             origin: crate::ValueOrigin::Edit,
         }
     }

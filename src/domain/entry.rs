@@ -39,6 +39,8 @@ pub struct Entry {
     pub is_erased: bool,
     /// The kind of operation that wrote this version.
     pub origin: ValueOrigin,
+    /// Data for the service, which no API returns. Everyone who can read the entry sees its value.
+    pub attachment: Option<Arc<str>>,
 }
 
 /// The kind of operation that wrote a version.
@@ -92,7 +94,8 @@ impl Entry {
         let authors = self.created_by.len() + self.updated_by.len();
         let strings = self.details.strings().map(str::len).sum::<usize>() + self.comment.len();
         let review = self.review.as_ref().map_or(0, prost::Message::encoded_len);
-        size_of::<Self>() + value + names + authors + strings + review
+        let attachment = self.attachment.as_deref().map_or(0, str::len);
+        size_of::<Self>() + value + names + authors + strings + review + attachment
     }
 }
 

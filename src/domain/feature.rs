@@ -138,7 +138,9 @@ features! {
     /// A rollout keeps the review of its start, and a timed promotion stores that review.
     RolloutReviews,
     /// A policy makes a name a check only in its own namespaces, and a check can be forgotten.
-    ScopedChecks;
+    ScopedChecks,
+    /// A version can have an attachment, in which a proposal keeps its author's notices.
+    Attachments;
 }
 
 impl Feature {

@@ -367,6 +367,7 @@ fn rebuild_tombstone(
         rollout: None,
         review: None,
         is_erased: false,
+        attachment: None,
         origin: crate::ValueOrigin::Edit,
     })
 }

@@ -198,6 +198,7 @@ fn set_size(set: &Set) -> usize {
         + set.value.size()
         + set.details.encoded_size()
         + set.comment.len()
+        + set.attachment.as_deref().map_or(0, |attachment| 8 + attachment.len())
 }
 
 fn origin_size(origin: &Origin) -> usize {
@@ -319,6 +320,9 @@ fn validate_set(set: &Set) -> Result<(), InvalidArgument> {
         validate_sealed(sealed)?;
     }
     set.details.validate()?;
+    if let Some(attachment) = &set.attachment {
+        check_text("attachment", attachment, limits::VALUE_BYTES_MAX)?;
+    }
     check_text("comment", &set.comment, limits::COMMENT_BYTES_MAX)
 }
 

@@ -50,6 +50,7 @@ struct Content {
     details: Details,
     comment: String,
     rollout_users: Vec<String>,
+    attachment: Option<Arc<str>>,
 }
 
 impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
@@ -136,6 +137,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             details: set.details.clone(),
             comment: set.comment.clone(),
             rollout_users: set.rollout_users.clone(),
+            attachment: set.attachment.clone(),
         };
         Ok((self.write(&set.address, head, content)?, is_new))
     }
@@ -299,6 +301,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             review,
             is_erased: false,
             origin: self.origin,
+            attachment: content.attachment,
         });
         let head = self.store_entry(&entry, oldest_version, had_secrets, gaps, undos)?;
         self.update_counts(address, was_live, !entry.deleted())?;

@@ -22,6 +22,7 @@ pub fn change(revision: u64, namespace: &str, key: &str, value: Option<&str>) ->
         rollout: None,
         review: None,
         is_erased: false,
+        attachment: None,
         origin: Default::default(),
     })
 }

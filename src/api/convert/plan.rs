@@ -88,7 +88,8 @@ fn effect(effect: Effect) -> v1::Effect {
     }
 }
 
-fn notice(Notice { kind, address, path, message, new_variables, topic }: Notice) -> v1::Notice {
+fn notice(notice: Notice) -> v1::Notice {
+    let Notice { kind, address, path, message, new_variables, topic, .. } = notice;
     let names = address.map(|address| (address.namespace.to_string(), address.key.to_string()));
     let (namespace, key) = names.unwrap_or_default();
     v1::Notice {

@@ -246,6 +246,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
                 rollout: None,
                 review: None,
                 is_erased: false,
+                attachment: None,
                 origin: crate::ValueOrigin::Edit,
             };
             // The later steps of a rollout keep its users.

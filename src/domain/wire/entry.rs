@@ -40,11 +40,16 @@ pub(crate) struct Set {
     declassify: bool,
     #[prost(string, repeated, tag = "9")]
     rollout_users: Vec<String>,
+    #[prost(string, optional, tag = "10")]
+    attachment: Option<String>,
 }
 
 impl command::Set {
     /// Returns the oldest command format that can represent this write.
     pub(super) fn format(&self) -> u8 {
+        if self.attachment.is_some() {
+            return Feature::Attachments.format();
+        }
         if !self.rollout_users.is_empty() {
             return Feature::RolloutUsers.format();
         }
@@ -61,6 +66,7 @@ impl From<&command::Set> for Set {
             sealed: set.value.sealed().cloned(),
             declassify: set.declassify,
             rollout_users: set.rollout_users.clone(),
+            attachment: set.attachment.as_deref().map(str::to_owned),
             description,
             tags,
             comment: set.comment.clone(),
@@ -79,6 +85,7 @@ impl TryFrom<Set> for command::Set {
             value: required(value(json, set.sealed)?, "value")?,
             declassify: set.declassify,
             rollout_users: set.rollout_users,
+            attachment: set.attachment.map(Arc::from),
             details: Details { description: set.description, tags: set.tags },
             comment: set.comment,
             expected_version: set.expected_version,
@@ -146,6 +153,8 @@ pub(crate) struct Entry {
     is_erased: bool,
     #[prost(enumeration = "ValueOrigin", tag = "16")]
     origin: i32,
+    #[prost(string, optional, tag = "17")]
+    attachment: Option<String>,
 }
 
 impl From<&entry::Entry> for Entry {
@@ -167,6 +176,7 @@ impl From<&entry::Entry> for Entry {
             rollout: entry.rollout.clone(),
             review: entry.review.clone(),
             origin: entry.origin.into(),
+            attachment: entry.attachment.as_deref().map(str::to_owned),
             is_erased: entry.is_erased,
         }
     }
@@ -190,6 +200,7 @@ impl TryFrom<Entry> for entry::Entry {
             comment: entry.comment,
             rollout: entry.rollout,
             review: entry.review,
+            attachment: entry.attachment.map(Arc::from),
             is_erased: entry.is_erased,
         })
     }
@@ -236,6 +247,8 @@ pub(crate) struct Version {
     is_erased: bool,
     #[prost(enumeration = "ValueOrigin", tag = "14")]
     origin: i32,
+    #[prost(string, optional, tag = "15")]
+    attachment: Option<String>,
 }
 
 impl Record for Version {
@@ -243,6 +256,7 @@ impl Record for Version {
 
     fn format(&self) -> u8 {
         match self {
+            Self { attachment: Some(_), .. } => Feature::Attachments.format(),
             Self { rollout: Some(lifecycle), .. } if lifecycle.review.is_some() => {
                 Feature::RolloutReviews.format()
             }
@@ -271,6 +285,7 @@ impl Version {
             rollout: entry.rollout.clone(),
             review: entry.review.clone(),
             origin: entry.origin.into(),
+            attachment: entry.attachment.as_deref().map(str::to_owned),
             is_erased: entry.is_erased,
             updated_at_ms: entry.updated_at_ms,
             updated_by: entry.updated_by.clone(),
@@ -310,6 +325,7 @@ impl Version {
             comment: self.comment,
             rollout: self.rollout,
             review: self.review,
+            attachment: self.attachment.map(Arc::from),
             is_erased: self.is_erased,
             origin,
         })

@@ -1,6 +1,14 @@
 //! The part of a plan that a proposal stores, because its operations don't show it.
+//!
+//! The author's notices can describe environments that a reviewer isn't allowed to read, so they are
+//! filtered for each reader. Anyone who can read the proposal can also read its entry's value. The
+//! notices are therefore kept in the entry's attachment, as soon as the format has attachments.
+
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+use crate::error::{Result, ServiceError};
 
 /// Older nodes ignore this field of a proposal.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -21,6 +29,9 @@ pub(crate) struct StoredNotice {
     pub(crate) key: Option<String>,
     pub(crate) message: String,
     pub(crate) topic: Option<String>,
+    /// The environments that a reader must be able to read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) environments: Vec<String>,
 }
 
 impl AuthorPlan {
@@ -38,5 +49,23 @@ impl AuthorPlan {
         });
         self.omitted_notices = count - self.notices.len();
         self
+    }
+
+    /// Returns the part for the proposal's value, and the attachment with the notices.
+    pub(crate) fn split(mut self, can_attach: bool) -> Result<(Self, Option<Arc<str>>)> {
+        if !can_attach {
+            return Ok((self, None));
+        }
+        let public = Self { promoted_from: self.promoted_from.take(), ..Self::default() };
+        if self.is_empty() {
+            return Ok((public, None));
+        }
+        let json = serde_json::to_string(&self)
+            .map_err(|error| ServiceError::internal(error.to_string()))?;
+        Ok((public, Some(json.into())))
+    }
+
+    pub(crate) fn from_attachment(attachment: &str) -> Result<Self> {
+        serde_json::from_str(attachment).map_err(|error| ServiceError::internal(error.to_string()))
     }
 }

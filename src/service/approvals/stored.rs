@@ -5,12 +5,13 @@
 //! history, auditing, watches and backups like any other entry.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use llm_config_domain::effects::rollouts_over;
 use llm_config_domain::rollouts::{lifecycle, rollout};
 use llm_config_domain::{
     Action, Address, Approvals, Compare, Delete, Details, Entry, Environment, JsonValue, Key,
-    Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, ValueOrigin, query,
+    Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, ValueOrigin, limits, query,
 };
 use llm_config_values::json::MASK;
 use llm_config_values::rollout::{PREFIX, Rollout};
@@ -43,6 +44,9 @@ pub struct Proposal {
     pub(crate) purpose: Option<Purpose>,
     #[serde(default, skip_serializing_if = "AuthorPlan::is_empty")]
     pub(crate) plan: AuthorPlan,
+    /// The rest of `plan`, which is stored beside the value.
+    #[serde(skip)]
+    pub(crate) attachment: Option<Arc<str>>,
     /// Whether some of the values were erased.
     #[serde(skip)]
     pub(crate) is_erased: bool,
@@ -258,6 +262,12 @@ impl Proposal {
         })
     }
 
+    /// Returns the write that stores the proposal at `address`.
+    pub(crate) fn to_set(&self, address: Address) -> Result<Set> {
+        let value = self.to_value(limits::VALUE_BYTES_MAX)?;
+        Ok(Set { attachment: self.attachment.clone(), ..Set::new(address, value) })
+    }
+
     pub(crate) fn to_value(&self, bytes_max: usize) -> Result<JsonValue> {
         let text =
             serde_json::to_vec(self).map_err(|error| ServiceError::internal(error.to_string()))?;
@@ -293,7 +303,8 @@ impl Change {
         };
         let proposal = versions.iter().find(|version| !version.deleted()).and_then(|version| {
             let proposal = Proposal::read(version.value.as_ref()?.json()?)?;
-            Some(Proposal { is_erased: version.is_erased, ..proposal })
+            let attachment = version.attachment.clone();
+            Some(Proposal { attachment, is_erased: version.is_erased, ..proposal })
         });
         match proposal.zip(versions.into_iter().next()) {
             Some((proposal, entry)) => Self::uncounted(state, entry, proposal).map(Some),

@@ -299,7 +299,7 @@ impl Service {
     async fn proposal_draft(&self, context: &Context, change: &Change) -> Result<Draft> {
         let mut draft = Draft::of(change.transaction(|edit| edit.comment.clone())?);
         draft.origin = change.proposal.origin();
-        draft.notices = notices::from_stored(change)?;
+        draft.notices = notices::from_stored(change, &*self.rights(context)?)?;
         let Entry { address, revision, created_at_ms, .. } = &change.entry;
         draft.earlier = match change.state() {
             ChangeState::Waits if change.outdated.is_empty() => None,

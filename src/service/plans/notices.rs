@@ -1,8 +1,10 @@
 //! What a plan reports besides its writes, and how a proposal passes that on to its reviewers.
 
-use llm_config_domain::{Address, Entry};
+use std::collections::BTreeSet;
 
-use crate::approvals::author_plan::StoredNotice;
+use llm_config_domain::{Action, Address, Entry, Environment, Permissions};
+
+use crate::approvals::author_plan::{AuthorPlan, StoredNotice};
 use crate::approvals::stored::Change;
 use crate::error::{Result, format_timestamp};
 
@@ -25,6 +27,9 @@ pub struct Notice {
     pub new_variables: Vec<String>,
     /// Lets a program recognize the notice without reading its message.
     pub topic: Option<Topic>,
+    /// The environments that the message describes, besides that of `address`. A proposal's reviewer
+    /// sees its author's notice only if they can read all of them.
+    pub(super) sources: Vec<Environment>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +111,7 @@ impl NoticeKind {
             message: message.into(),
             new_variables: Vec::new(),
             topic: None,
+            sources: Vec::new(),
         }
     }
 }
@@ -113,6 +119,12 @@ impl NoticeKind {
 impl Notice {
     pub(super) fn about(self, topic: Topic) -> Self {
         Self { topic: Some(topic), ..self }
+    }
+
+    /// Records that the message also describes `environment`.
+    pub(super) fn describing(mut self, environment: Environment) -> Self {
+        self.sources.push(environment);
+        self
     }
 }
 
@@ -137,7 +149,10 @@ pub(super) fn to_stored(notices: &[Notice]) -> Vec<StoredNotice> {
     for kind in STORED_KINDS {
         for notice in notices {
             if notice.kind == kind && notice.topic != Some(Topic::Routine) {
+                let own = notice.address.as_ref().map(|address| address.environment);
+                let environments = BTreeSet::from_iter(notice.sources.iter().copied().chain(own));
                 stored.push(StoredNotice {
+                    environments: environments.iter().map(ToString::to_string).collect(),
                     kind: kind.as_str().to_owned(),
                     key: notice.address.as_ref().map(|address| address.key.to_string()),
                     message: notice.message.clone(),
@@ -149,11 +164,16 @@ pub(super) fn to_stored(notices: &[Notice]) -> Vec<StoredNotice> {
     stored
 }
 
-/// Returns the notices that a proposal's author saw.
-pub(super) fn from_stored(change: &Change) -> Result<Vec<Notice>> {
-    let plan = &change.proposal.plan;
+/// Returns the notices that a proposal's author saw, and that the reader is allowed to see.
+pub(super) fn from_stored(change: &Change, permissions: &Permissions) -> Result<Vec<Notice>> {
+    let attached = change.proposal.attachment.as_deref().map(AuthorPlan::from_attachment);
+    let attached = attached.transpose()?;
+    let plan = attached.as_ref().unwrap_or(&change.proposal.plan);
     let mut notices = Vec::new();
     for stored in &plan.notices {
+        if !is_visible(stored, change, permissions)? {
+            continue;
+        }
         let kind = STORED_KINDS.into_iter().find(|kind| kind.as_str() == stored.kind);
         notices.push(Notice {
             address: stored.key.as_ref().map(|key| change.address(key)).transpose()?,
@@ -170,4 +190,14 @@ pub(super) fn from_stored(change: &Change) -> Result<Vec<Notice>> {
         )));
     }
     Ok(notices)
+}
+
+fn is_visible(notice: &StoredNotice, change: &Change, permissions: &Permissions) -> Result<bool> {
+    for name in &notice.environments {
+        let environment = Environment::parse(name)?;
+        if !permissions.allow(Action::Read, &change.namespace, environment) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

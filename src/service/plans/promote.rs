@@ -94,7 +94,8 @@ impl Merge<'_> {
         if source.rollout != target.rollout && source.entry.is_some() {
             for rollout in source.rollout.iter().chain(&target.rollout) {
                 let message = format!("has {}; only stable values are promoted", describe(rollout));
-                self.draft.note(Skipped, address, message);
+                let notice = Skipped.at(address, message);
+                self.draft.notices.push(notice.describing(rollout.address.environment));
             }
         }
         let new = source.entry.as_deref().map(|source| match current {
@@ -113,11 +114,8 @@ impl Merge<'_> {
             let unset =
                 if current.is_none() { format!(", and is not set in {to}") } else { String::new() };
             let kind = if is_named { Error } else { Skipped };
-            self.draft.note(
-                kind,
-                address,
-                format!("is a secret{unset}; secrets are never promoted"),
-            );
+            let message = format!("is a secret{unset}; secrets are never promoted");
+            self.draft.notices.push(kind.at(address, message).describing(self.from));
             return Ok(());
         }
         match new {
@@ -144,17 +142,11 @@ impl Merge<'_> {
         let to = address.environment;
         if let Some(inherited) = self.state.inherited(address)?.entry {
             let source = inherited.address.environment;
-            self.draft.note(
-                Skipped,
-                address,
-                format!("is not in {from}, but {to} inherits from {source}"),
-            );
+            let message = format!("is not in {from}, but {to} inherits from {source}");
+            self.draft.notices.push(Skipped.at(address, message).describing(from));
         } else if !self.promotion.prune {
-            self.draft.note(
-                Skipped,
-                address,
-                format!("is not in {from}; use `prune` to delete it"),
-            );
+            let message = format!("is not in {from}; use `prune` to delete it");
+            self.draft.notices.push(Skipped.at(address, message).describing(from));
         } else if let Some(own) = &target.entry {
             self.draft.copy(Action::Delete, address, None);
             self.choose(address, "--prune --yes");
@@ -199,7 +191,8 @@ impl Merge<'_> {
         {
             let message =
                 format!("interrupts {}; promote or abort that rollout first", describe(rollout));
-            self.draft.notices.push(Conflict.at(address, message).about(Topic::Override));
+            let notice = Conflict.at(address, message).about(Topic::Override);
+            self.draft.notices.push(notice.describing(rollout.address.environment));
         }
     }
 
@@ -224,7 +217,8 @@ impl Merge<'_> {
             entry.address.environment,
             decision(entry)
         );
-        self.draft.notices.push(kind.at(address, message).about(Topic::Override));
+        let notice = kind.at(address, message).about(Topic::Override);
+        self.draft.notices.push(notice.describing(entry.address.environment));
         Ok(())
     }
 
@@ -247,7 +241,8 @@ impl Merge<'_> {
                 let message = format!(
                     "needs the secret {key}, which is not set in {environment}; set it first"
                 );
-                self.draft.notices.push(Conflict.at(address, message).about(Topic::Provider));
+                let notice = Conflict.at(address, message).about(Topic::Provider);
+                self.draft.notices.push(notice.describing(self.from));
             }
         }
         Ok(())

@@ -96,12 +96,14 @@ impl<'v> Undo<'v> {
         if self.aborts.contains(&new.address) || is_same_rollout(earlier.as_deref(), Some(&new)) {
             return Ok(());
         }
-        let rollout = if can_read(self.permissions, &new.address) {
-            describe(&new)
+        let environment = new.address.environment;
+        let notice =
+            |rollout| Conflict.at(address, format!("still inherits {rollout}; abort it there"));
+        self.draft.notices.push(if can_read(self.permissions, &new.address) {
+            notice(describe(&new)).describing(environment)
         } else {
-            format!("a rollout in {}", new.address.environment)
-        };
-        self.draft.note(Conflict, address, format!("still inherits {rollout}; abort it there"));
+            notice(format!("a rollout in {environment}"))
+        });
         Ok(())
     }
 

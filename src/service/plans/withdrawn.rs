@@ -158,7 +158,8 @@ impl Search<'_> {
             Some(entry) if entry.is_secret() => EARLIER_SECRET.to_owned(),
             Some(_) => format!("gets a value that was withdrawn from {environment}"),
         };
-        if can_read(self.permissions, &withdrawal.by.address) {
+        let is_attributed = can_read(self.permissions, &withdrawal.by.address);
+        if is_attributed {
             let event = match withdrawal.kind {
                 WithdrawalKind::Undo => "it was undone",
                 WithdrawalKind::Abort => "its rollout was aborted",
@@ -172,7 +173,11 @@ impl Search<'_> {
             }
             None => NoticeKind::Warning.at(address, message),
         };
-        notice.about(Topic::Withdrawn)
+        let mut notice = notice.about(Topic::Withdrawn);
+        if is_attributed {
+            notice = notice.describing(withdrawal.by.address.environment);
+        }
+        notice
     }
 }
 

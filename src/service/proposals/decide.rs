@@ -165,7 +165,7 @@ impl Service {
                 );
                 return Err(ServiceError::invalid("decision", reason));
             }
-            let set = Set::new(address, change.proposal.to_value(limits::VALUE_BYTES_MAX)?);
+            let set = change.proposal.to_set(address)?;
             let comment = format!("{APPROVED}{}", with_reason(&caller.name, comment));
             let set = TxnOp::Set(Set { comment, expected_version, ..set });
             return Ok((Txn { step, ..Txn::default() }, set, change));

@@ -200,8 +200,10 @@ impl Service {
                 return Ok(change);
             }
             let bytes = proposal.to_value(PROPOSAL_BYTES_MAX)?.as_bytes().len();
-            proposal.plan = plan.author_plan.clone().within(PROPOSAL_BYTES_MAX - bytes);
-            let set = Set::new(scope.change(&id)?, proposal.to_value(limits::VALUE_BYTES_MAX)?);
+            let author_plan = plan.author_plan.clone().within(PROPOSAL_BYTES_MAX - bytes);
+            (proposal.plan, proposal.attachment) =
+                author_plan.split(self.supports(Feature::Attachments)?)?;
+            let set = proposal.to_set(scope.change(&id)?)?;
             let set = Set { comment: comment.to_owned(), expected_version: Some(0), ..set };
             let step = Txn { step: Some(Step::Propose), ..Txn::default() };
             if let Some(entry) =
@@ -292,6 +294,7 @@ impl Service {
                 approvals: vec![],
                 purpose: None,
                 plan: AuthorPlan::default(),
+                attachment: None,
                 is_erased: false,
             })
         });

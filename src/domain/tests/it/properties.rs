@@ -77,6 +77,7 @@ fn set() -> impl Strategy<Value = Set> {
         .prop_map(
             |(address, value, description, tags, comment, expected_version, declassify)| Set {
                 rollout_users: Vec::new(),
+                attachment: None,
                 address,
                 value,
                 details: Details { description, tags },

@@ -6,6 +6,7 @@ mod proposed_promotions;
 mod repeated_writes;
 mod restored_secrets;
 mod revert;
+mod stored_notices;
 
 use crate::support::*;
 
