@@ -128,3 +128,13 @@ fn provisioner_without_base_creates_a_token_without_base() {
     cli.ok("--token-file web get shop key --env production");
     cli.fails("--token-file web get shop key", 1, "PERMISSION_DENIED");
 }
+
+#[test]
+fn write_without_an_environment_warns_that_the_key_is_a_secret_elsewhere() {
+    let cli = Cli::secured();
+    let warning = "is a secret in production, but is stored in plaintext in base";
+    cli.ok("set shop GATEWAY first --string --secret --env production").omits("plaintext");
+    cli.ok("set shop GATEWAY second --string").says(warning);
+    cli.write("base.env", "GATEWAY=third\n");
+    cli.ok("import shop base.env").says(warning);
+}

@@ -11,6 +11,7 @@ mod draft;
 mod import;
 pub(crate) mod notices;
 mod past_secrets;
+mod plaintext_keys;
 mod promote;
 mod providers;
 pub(crate) mod requests;
@@ -215,6 +216,7 @@ impl Service {
         plan.fingerprint = fingerprint(&plan);
         let current = draft.earlier.is_none().then_some(view);
         plan.notices.extend(warnings::of(current, &plan, draft.origin, &state.missing())?);
+        plan.notices.extend(plaintext_keys::notices(view, &permissions, &plan.writes)?);
         plan.notices.extend(self.advise(&plan));
         Ok(plan)
     }

@@ -53,6 +53,8 @@ pub enum Topic {
     Withdrawn,
     /// A restored secret isn't checked against its schema.
     Schema,
+    /// A value is stored in plaintext, although its key is a secret in another environment.
+    Plaintext,
 }
 
 impl Topic {
@@ -62,6 +64,7 @@ impl Topic {
             Self::Credential => "credential",
             Self::Key => "key",
             Self::Metadata => "metadata",
+            Self::Plaintext => "plaintext",
             Self::Prompt => "prompt",
             Self::Empty => "empty",
             Self::Override => "override",

@@ -157,3 +157,20 @@ async fn secret_rules_apply_before_finalization() {
     let applied = root.apply(&write("production", json!({"key": ""})), json!({})).await.expect(200);
     assert_eq!(topics(&applied["plan"]), ["warning empty key"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plaintext_warns_if_a_readable_environment_has_a_secret_with_that_key() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let staging = User::new(&node, "stan", "read write", "base staging").await;
+    root.put("gateway", "production", secret("old")).await.expect(201);
+    let intent = write("base", json!({"gateway": "new", "other": "text"}));
+
+    let plan = root.plan(&intent).await;
+    assert_eq!(column(&plan["notices"], "topic"), ["plaintext"]);
+    assert_contains(&plan["notices"].to_string(), "is a secret in production");
+    assert_eq!(staging.plan(&intent).await["notices"], json!([]));
+    assert_eq!(root.plan(&write("base", json!({"gateway": 1}))).await["notices"], json!([]));
+    root.write("production", json!({"gateway": null, "other": "text"})).await;
+    assert_eq!(root.plan(&intent).await["notices"], json!([]));
+}
