@@ -10,8 +10,8 @@ use std::iter;
 use std::sync::Arc;
 
 use llm_config_domain::{
-    Address, Environment, JsonValue, Key, KeyFilter, ListQuery, Namespace, Operation, StoreError,
-    TxnOp, Value, environments, query, schemas,
+    Action, Address, Environment, JsonValue, Key, KeyFilter, ListQuery, Namespace, Operation,
+    Permissions, StoreError, TxnOp, Value, environments, query, schemas,
 };
 use llm_config_replica::View;
 use parking_lot::Mutex;
@@ -199,8 +199,9 @@ impl Service {
                 }
                 let (service, edits) = (self.clone(), references.edits(list));
                 let within = namespace.clone();
+                let permissions = self.rights(context)?;
                 let lookup = self.on_view(context, move |view, _| {
-                    service.broken_references(view, &edits, &within, &keys)
+                    service.broken_references(view, &permissions, &edits, &within, &keys)
                 });
                 for (index, message) in lookup.await? {
                     check.must_fail = true;
@@ -219,6 +220,7 @@ impl Service {
     fn broken_references(
         &self,
         view: &View,
+        permissions: &Permissions,
         edits: &Edits,
         namespace: &Namespace,
         schema_keys: &[(Namespace, Key)],
@@ -259,8 +261,17 @@ impl Service {
                             && violations.len() < VIOLATIONS_MAX
                             && !resolves(view, edits, address, &key)?
                         {
-                            let message = still_referenced(&target.key, address);
-                            violations.push((index, message));
+                            let message = if permissions.allow(Action::Read, namespace, environment)
+                            {
+                                still_referenced(&target.key, address)
+                            } else {
+                                referenced_elsewhere(&target.key, environment)
+                            };
+                            // Unreadable entries share one message, so their number isn't disclosed.
+                            let violation = (index, message);
+                            if !violations.contains(&violation) {
+                                violations.push(violation);
+                            }
                         }
                     }
                     Ok(())
@@ -269,6 +280,13 @@ impl Service {
         }
         Ok(violations)
     }
+}
+
+/// Like [`still_referenced`], for a caller who isn't allowed to read the referring entry.
+fn referenced_elsewhere(key: &Key, environment: Environment) -> String {
+    format!(
+        "cannot delete {key}: an entry in {environment} references it; ask someone with access there to remove the reference"
+    )
 }
 
 /// Returns whether a reference from `from` to `key` resolves, either directly or through a

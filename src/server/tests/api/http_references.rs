@@ -171,3 +171,24 @@ async fn dry_run_reports_errors_without_writing() {
     let next = put(&node, "other", &json!(1)).await.expect(201);
     assert_eq!(next["revision"].as_u64(), before["revision"].as_u64().map(|last| last + 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_delete_names_only_the_entries_that_the_caller_can_read() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    let schema = json!({"schema": {"x-entry": "model/"}});
+    node.put_as(ROOT, "/api/v1/schemas/app/tenant%2F*", &schema).await.expect(201);
+    node.put_as(ROOT, &path("model/chat"), &json!({"value": []})).await.expect(201);
+    for key in ["tenant/acme", "tenant/globex"] {
+        let body = json!({"value": "chat", "env": "production"});
+        node.put_as(ROOT, &path(key), &body).await.expect(201);
+    }
+    let (_, staging) =
+        node.make_token("editor", json!({"environments": ["base", "staging"]})).await;
+    node.wait_until_token_accepted(&staging).await;
+
+    let problem = node.delete_as(&staging, &path("model/chat")).await.expect(422);
+    assert_contains(detail(&problem), "an entry in production references it");
+    assert_eq!(problem["violations"].as_array().unwrap().len(), 1);
+    assert_contains(&node.delete_as(ROOT, &path("model/chat")).await.text(), "tenant/acme");
+}
