@@ -213,7 +213,10 @@ impl Service {
             revision: view.revision()?,
             ..Plan::default()
         };
-        plan.fingerprint = fingerprint(&plan);
+        // A caller who can apply the plan needs to notice any change to it. For everyone else, the
+        // hash would only disclose entries that they can't read.
+        let can_apply = draft.needs.iter().all(|need| permissions.satisfies(need));
+        plan.fingerprint = fingerprint(&plan, |at| can_apply || can_read(&permissions, at));
         let current = draft.earlier.is_none().then_some(view);
         plan.notices.extend(warnings::of(current, &plan, draft.origin, &state.missing())?);
         plan.notices.extend(plaintext_keys::notices(view, &permissions, &plan.writes)?);
@@ -280,7 +283,7 @@ fn readable_effects(mut effects: Vec<Effect>, permissions: &Permissions) -> Vec<
 
 /// Hashes what a user reviews. A rollout counts by its ID, so that its timed steps don't invalidate
 /// the plan that aborts it.
-fn fingerprint(plan: &Plan) -> String {
+fn fingerprint(plan: &Plan, is_included: impl Fn(&Address) -> bool) -> String {
     let mut hash = Sha256::new();
     let mut add = |text: &str| hash.update([text, "\0"].concat());
     let name = |entry: &Option<Arc<Entry>>| match entry.as_deref() {
@@ -303,8 +306,14 @@ fn fingerprint(plan: &Plan) -> String {
             add(&entry.details.tags.join("\n"));
         }
     }
-    plan.writes.iter().for_each(|write| add(&name(&write.before)));
-    plan.conflicts().flat_map(|notice| &notice.address).for_each(|at| add(&at.to_string()));
+    for write in plan.writes.iter().filter(|write| is_included(&write.after.address)) {
+        add(&name(&write.before));
+    }
+    for address in plan.conflicts().flat_map(|notice| &notice.address) {
+        if is_included(address) {
+            add(&address.to_string());
+        }
+    }
     hex::encode(&hash.finalize()[..16])
 }
 

@@ -149,6 +149,19 @@ async fn plan_shows_only_what_the_caller_can_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fingerprint_ignores_a_rollout_that_the_caller_can_neither_read_nor_abort() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let staging = User::new(&node, "stan", "read rollback", "base staging").await;
+    root.write("base", json!({"k": 1})).await;
+    let rollback = json!({"rollback": {"namespace": "team", "key": "k", "version": 1}});
+    let before = [staging.plan(&rollback).await, root.plan(&rollback).await];
+    root.start("k", "production").await;
+    assert_eq!(staging.plan(&rollback).await["fingerprint"], before[0]["fingerprint"]);
+    assert_ne!(root.plan(&rollback).await["fingerprint"], before[1]["fingerprint"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_fails_if_the_plan_changed_and_replays_a_retry() {
     let node = finalized().await;
     let (root, intent) = (admin(&node), write("production", json!({"k": null})));
