@@ -199,6 +199,7 @@ impl Comparisons<'_> {
 }
 
 /// Checks no permission, so it must stay private. Its errors don't depend on the secret's content.
+#[expect(clippy::disallowed_methods, reason = "this is the one place that decrypts")]
 fn decrypt(service: &Service, address: &Address, sealed: &Sealed) -> Result<Plaintext> {
     let owner = address.namespace.as_str();
     let view = service.replica().view();
