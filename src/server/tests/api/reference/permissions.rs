@@ -71,7 +71,7 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         Action::Audit => (CLUSTER_WIDE, "Read and verify the audit log."),
         Action::Auth => (
             CLUSTER_WIDE,
-            "Manage tokens, roles, bans and encryption keys. Set the audit log's retention.",
+            "Manage tokens, roles, bans and encryption keys. Set the audit log's retention. Forget a check.",
         ),
         Action::Cluster => (
             CLUSTER_WIDE,
