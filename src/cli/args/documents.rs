@@ -36,9 +36,9 @@ pub(super) const IMPORT_EXAMPLES: &str = "\
 Examples:
   llm-config import shop/assistant models.yaml --env production --dry-run
   llm-config import shop/assistant models.yaml --env production --comment 'May prices' --wait
-  llm-config import shop/assistant .env --detect-secrets --replace
+  llm-config import shop/assistant .env --env production --detect-secrets --replace
   llm-config import shop/assistant models.yaml --replace --prefix bedrock/
-  llm-config import gateway config.yaml --format litellm --detect-secrets";
+  llm-config import gateway config.yaml --env production --format litellm --detect-secrets";
 
 pub(super) const EXPORT_EXAMPLES: &str = "\
 Examples:

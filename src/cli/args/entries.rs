@@ -21,7 +21,7 @@ Examples:
   llm-config set shop/assistant greeting - --string < greeting.txt
   llm-config set shop/assistant prompt/greet greet.yaml --env production --wait
   llm-config set shop/assistant temperature 0.3 --expected-version 4
-  llm-config set shop/assistant api-key - --string --secret < key.txt";
+  llm-config set shop/assistant api-key - --string --secret --env production < key.txt";
 
 pub(super) const DELETE_EXAMPLES: &str = "\
 Examples:
