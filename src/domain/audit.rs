@@ -27,6 +27,10 @@ use crate::record::{self, Record as _};
 use crate::schemas;
 use crate::store::{Order, Reader, StoreError};
 
+/// The size at which a page ends early. The records of a few large imports would otherwise exceed the
+/// 4 MiB that gRPC clients accept by default.
+const PAGE_BYTES: usize = 2 << 20;
+
 /// Hashes the encoded record with its `hash` field cleared.
 fn record_hash(record: &record::Audit) -> [u8; 32] {
     let unhashed = record::Audit { hash: Bytes::new(), ..record.clone() };
@@ -244,8 +248,10 @@ pub fn records<R: Reader + ?Sized>(reader: &R, query: &AuditQuery) -> QueryResul
     let mut result =
         AuditPage { page: Page { items: Vec::new(), more: false }, last_scanned: None };
     let mut rows = 0;
+    let mut bytes = 0;
     index::scan(reader, query, from..to, meta.audit.indexed, order, &mut |key, value| {
-        if result.page.items.len() == limit || rows == limits::AUDIT_SCAN_MAX {
+        let is_full = result.page.items.len() == limit || bytes >= PAGE_BYTES;
+        if is_full || rows == limits::AUDIT_SCAN_MAX {
             result.page.more = true;
             return Ok(ControlFlow::Break(()));
         }
@@ -254,6 +260,7 @@ pub fn records<R: Reader + ?Sized>(reader: &R, query: &AuditQuery) -> QueryResul
         result.last_scanned = Some(sequence);
         let record = record::Audit::from_bytes(Bytes::copy_from_slice(value))?.into_record()?;
         if query.matches(&record) {
+            bytes += value.len();
             result.page.items.push(record);
         }
         Ok(ControlFlow::Continue(()))

@@ -87,6 +87,22 @@ fn index_covers_the_largest_transaction() {
 }
 
 #[test]
+fn page_of_large_records_ends_early() {
+    let mut store = store_at(COMPLETE);
+    let prefix = "k".repeat(500);
+    for batch in 0..2 {
+        let set = |index| set("shop", &format!("{prefix}{batch}{index}"), "base");
+        submit(&mut store, txn((0..2_560).map(set).collect()), None);
+    }
+    let mut query = AuditQuery { limit: 1_000, ..AuditQuery::default() };
+    let first = audit::records(&store, &query).unwrap();
+    query.after = first.last_scanned;
+    let second = audit::records(&store, &query).unwrap();
+    assert!(first.page.more && !second.page.more);
+    assert_eq!(first.page.items.len() + second.page.items.len(), 40);
+}
+
+#[test]
 fn approved_proposal_and_erasure_list_every_entry() {
     let mut store = store_at(COMPLETE);
     let mut success = sets("shop", "base", 200);
