@@ -72,6 +72,9 @@ class Rollback(EntryWrite):
 class Txn(BulkWrite):
     # `None` deletes the key.
     values: dict[str, Any]
+    _: KW_ONLY
+    # How many new entries the transaction writes first, in the same environment of the namespace `FILLER`.
+    filler: int = 0
 
 
 @dataclass

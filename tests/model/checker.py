@@ -11,6 +11,7 @@ from typing import Any
 from urllib.error import HTTPError
 
 import actions as a
+import audit
 import clients
 import observe
 import previews
@@ -22,7 +23,7 @@ from properties import Attempt, Properties, check_false_conflicts, may_conflict
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION, TOO_NEW
 
-from features import has_plans, has_repeatable_puts, tracks_silent_clients
+from features import has_complete_audit, has_plans, has_repeatable_puts, tracks_silent_clients
 from model import Expectation, declares_secrets
 
 # Counts each kind of action by interface and by whether it succeeded.
@@ -74,6 +75,11 @@ class Checker(ExitStack):
                 return bool(
                     saved and saved == replace(action, planned=False, via=saved.via) and self.is_possible(saved)
                 )
+            case a.Txn() if action.filler:
+                # The model doesn't predict what a preview, a review or a revert does with filler entries.
+                return has_complete_audit() and not (action.preview or action.propose)
+            case a.Revert(place, version) if self.state.revision_of(place, version) in self.state.fillers:
+                return False
             case a.Revert(place, version) | a.RevertTo(_, place, version):
                 return self.state.revision_of(place, version) not in {0, *self.state.unordered}
             case a.Approve(title) | a.Decline(title):
@@ -192,6 +198,7 @@ class Checker(ExitStack):
             yield from self.check_store(self.state, "a preview changed")
         reviewed = self.resolved(action.title, is_preview=True) if isinstance(action, a.Approve) else None
         bypasses = self.bypass_records() if expected.needs_bypass else None
+        last_record = audit.last_record(self.deployment)
         last_revision = self.deployment.latest_revision() if isinstance(action, a.Restore) else None
         attempt = self.prepare(action, shown)
         yield from (self.violation(*fault) for fault in check_false_conflicts(attempt))
@@ -250,6 +257,8 @@ class Checker(ExitStack):
                     yield self.violation(10, f"an environment lists the wrong {next(iter(found))[0]}", str(found))
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
                 yield self.violation(2, "the bypass was not audited")
+            if has_complete_audit() and not expected.objections:
+                yield from (self.violation(*fault) for fault in audit.check(self.deployment, expected, last_record))
             if isinstance(action, a.Erase) and (left := observe.old_values(self.deployment, action.place)):
                 yield self.violation(9, "left old values", str(left))
             if isinstance(action, a.Approve) and action.title not in self.state.proposals:

@@ -1,5 +1,6 @@
 """Detects the operations that the binaries offer, so that the test also runs against releases."""
 
+import os
 import subprocess
 from functools import cache
 
@@ -35,3 +36,13 @@ def tracks_silent_clients() -> bool:
 def has_repeatable_puts() -> bool:
     """Returns whether `binding put` exists, and unchanged puts do nothing. False for the binaries up to 0.4."""
     return bool(usage("binding", "put"))
+
+
+def can_forget_checks() -> bool:
+    """Returns whether `policy forget-check` exists, and a check has a scope. False for the binaries up to 0.5."""
+    return bool(usage("policy", "forget-check"))
+
+
+def has_complete_audit() -> bool:
+    """Returns whether guarantees 19 to 21 apply. Only a `RELEASE` up to 0.5 is exempt, because no option shows them."""
+    return not os.environ.get("RELEASE") or can_forget_checks()

@@ -9,12 +9,11 @@ from typing import Any
 
 import actions as a
 from state import State
-from world import API_KEY, GRANTS, LAYERS, LIMIT, SECRET_SCHEMA, WORKER, Place
+from world import API_KEY, FILLER, GRANTS, LAYERS, LIMIT, REASON, SECRET_SCHEMA, WORKER, Place
 
 from features import has_origins, has_plans
 
 STEP_MINUTES = 10
-REASON = "incident"
 WORKER_TOKEN_ID = '"$(operate token-id)"'
 
 
@@ -77,6 +76,11 @@ def url(prefix: str, place: Place, suffix: str = "") -> str:
     return f"{prefix}/{place.namespace}/{place.key}{suffix}?env={place.environment}"
 
 
+def filler(form: str, write: a.Txn, state: State) -> str:
+    """Returns the shell code that expands to the filler of a transaction, as `options` or as `operations`."""
+    return f"$(filler_{form} {FILLER} {write.scope[1]} r{len(state.revisions) + 1} {write.filler})"
+
+
 def steps(start: a.Start) -> list[int]:
     return sorted({start.percent, 100})
 
@@ -95,6 +99,9 @@ def document(write: a.Import) -> str:
 def can_plan(write: a.Write) -> bool:
     """Returns whether the plan API can express a write."""
     match write:
+        # The model doesn't predict the effects of filler entries.
+        case a.Txn() if write.filler:
+            return False
         # The client reads exports, and works out what `--replace` deletes.
         case a.Import(_, source, replaces):
             return has_origins() and isinstance(source, dict) and not replaces
@@ -116,7 +123,7 @@ def cli(action: a.Action, state: State) -> str | None:
             options = f" --propose {action.propose}" * bool(action.propose) + f" --bypass {REASON}" * action.bypass
             options += (" --yes" if isinstance(action, a.PromoteFrom) else " --force") * action.force
             has_environment = not isinstance(action, a.PromoteFrom | a.Revert)
-            return cli_write(action, run) + f" --env {action.scope[1]}" * has_environment + options
+            return cli_write(action, run, state) + f" --env {action.scope[1]}" * has_environment + options
         case a.History((namespace, environment)):
             return f"{run} history {namespace} --env {environment} --since 1d --output json"
         case a.Protect(namespace, approvals, bypass, environment):
@@ -172,7 +179,7 @@ def create_token(name: str, namespace: str, environment: str) -> str:
     return f"token create {name} --app {','.join(LAYERS[namespace])} --env {environment}"
 
 
-def cli_write(write: a.EntryWrite | a.BulkWrite, run: str) -> str:
+def cli_write(write: a.EntryWrite | a.BulkWrite, run: str, state: State) -> str:
     namespace = write.scope[0]
     entry = f"{namespace} {write.place.key}" if isinstance(write, a.EntryWrite) else namespace
     match write:
@@ -183,7 +190,8 @@ def cli_write(write: a.EntryWrite | a.BulkWrite, run: str) -> str:
         case a.Rollback(_, version):
             return f"{run} rollback {entry}" + f" {version}" * bool(version)
         case a.Txn(_, values):
-            return f"{run} txn" + "".join(
+            padding = f" {filler('options', write, state)}" if write.filler else ""
+            return f"{run} txn{padding}" + "".join(
                 f" --delete {namespace} {key}" if value is None else f" --set {namespace} {key} {quote(value)}"
                 for key, value in values.items()
             )
@@ -294,7 +302,8 @@ def http(action: a.Action, state: State) -> str | None:
         case a.Rollback(place, int(version), propose=""):
             return call("POST", url("configs", place, f"/rollback/{version}"))
         case a.Txn((namespace, environment)):
-            return call("POST", "txn", success=operations(action, namespace=namespace, env=environment))
+            padding = [filler("operations", action, state)] if action.filler else []
+            return call("POST", "txn", success=[*padding, *operations(action, namespace=namespace, env=environment)])
         case a.Set() | a.Import() | a.Rollback() | a.PromoteFrom() | a.Revert() | a.RevertTo():
             return apply_plan(action) if can_plan(action) else None
         case a.EntryWrite(place):

@@ -15,6 +15,7 @@ from world import (
     API_KEY,
     APPLICATIONS,
     ENVIRONMENTS,
+    FILLER,
     GRANTS,
     KEYS,
     LIMIT,
@@ -33,7 +34,7 @@ from world import (
     prompt,
 )
 
-from features import has_origins, has_plans, has_repeatable_puts, tracks_silent_clients
+from features import has_complete_audit, has_origins, has_plans, has_repeatable_puts, tracks_silent_clients
 from model import Expectation
 
 T = TypeVar("T")
@@ -174,6 +175,7 @@ class Machine(RuleBasedStateMachine):
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         options += [self.rerun_pipeline] * has_origins()
+        options += [self.write_large_transaction] * has_complete_audit()
         options += [self.reapply_access, self.rebind] * has_repeatable_puts()
         options += [self.run_job, self.canary_with_jobs, self.lock_out] * tracks_silent_clients()
         self.pick(options)()
@@ -208,6 +210,14 @@ class Machine(RuleBasedStateMachine):
             self.write(
                 a.Txn(self.scope(), {key: None if self.one_in(5) else self.new_or_earlier_value(key) for key in keys})
             )
+
+    def write_large_transaction(self) -> None:
+        """An audit record lists 128 entries, so the modeled entries come just before or after the end of a record."""
+        if not self.state.policies_of(FILLER) and self.one_in(3):
+            self.run(a.Protect(FILLER, 1))
+        keys = dict.fromkeys([self.pick([LIMIT, PROMPT]), self.pick(KEYS)])
+        write = a.Txn(self.scope(), {key: self.value(key) for key in keys}, filler=self.pick([128, 127, 256]))
+        self.perform(write, replace(write, bypass=True))
 
     def roll_back(self) -> None:
         place = self.place(likely=[*self.state.history, *self.state.rollouts])

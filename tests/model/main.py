@@ -18,13 +18,14 @@ import actions as a
 import hypothesis
 from checker import COUNTS, Checker, Violation, replay
 from deployment import SHELL
+from examples import EXAMPLES
 from hypothesis.errors import Flaky
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import STEPS, Machine
 
-from features import has_plans, has_repeatable_puts, tracks_silent_clients
+from features import has_complete_audit, has_plans, has_repeatable_puts, tracks_silent_clients
 
 # Each attempt starts a node, so the default of five minutes is mostly waiting.
 engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
@@ -136,6 +137,18 @@ def check_known_failures() -> list[str]:
     return errors
 
 
+def check_examples() -> list[str]:
+    errors = []
+    with ThreadPoolExecutor(3) as pool:
+        results = list(pool.map(replay, EXAMPLES.values()))
+    for (name, sequence), (checker, violations) in zip(EXAMPLES.items(), results, strict=True):
+        errors += [f'the example "{name}" violates {found.title}\n{found.details}' for found in violations]
+        has_failed = any(command.endswith("# fails") for command in checker.transcript)
+        if not violations and (has_failed or len(checker.actions) < len(sequence)):
+            errors.append(f'the example "{name}" has an action that failed or was skipped')
+    return errors
+
+
 def print_counts(counts: Counts) -> list[str]:
     """Prints the results of each action, and returns the actions that never succeeded."""
     kinds = [kind for kind in vars(a).values() if isinstance(kind, type) and issubclass(kind, a.Action)]
@@ -167,7 +180,7 @@ def main() -> int:
     parser.add_argument("--keep-going", action="store_true", help="report every kind of violation, not just the first")
     parser.add_argument("--only", metavar="REGEX", default="", help="report only the violations whose title matches")
     parser.add_argument("--no-shrink", action="store_true", help="with --keep-going, print the sequences as they ran")
-    parser.add_argument("--no-known", action="store_true", help="report the known failures too")
+    parser.add_argument("--no-known", action="store_true", help="report the known failures too, and skip the examples")
     parser.add_argument("--shell", action="store_true", help="start a node, and a shell for a sequence's commands")
     parser.add_argument("--replay", metavar="LIST", help="check one sequence, written as in known.py")
     options = parser.parse_args()
@@ -182,6 +195,8 @@ def main() -> int:
         return int(bool(violations))
 
     errors = [] if options.no_known else check_known_failures()
+    if has_complete_audit() and not options.no_known:
+        errors += check_examples()
     COUNTS.clear()
     search = Search([] if options.no_known else KNOWN, options.keep_going, options.only)
     deadline = time.monotonic() + options.minutes * 60

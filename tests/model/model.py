@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import actions as a
 from changes import changes_of, supersedes
-from state import Changes, Departure, Edits, Lockout, Origin, Proposal, Rollout, State, Value, is_secret
-from world import APPLICATIONS, ENVIRONMENTS, GRANTS, KEYS, PROTECTS, TOO_NEW, Place
+from state import Changes, Departure, Edits, Lockout, Origin, Proposal, Review, Rollout, State, Value, is_secret
+from world import API_KEY, APPLICATIONS, ENVIRONMENTS, FILLER, GRANTS, KEYS, LIMIT, PROTECTS, REASON, TOO_NEW, Place
 
 ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
 
@@ -27,6 +27,8 @@ class Expectation:
         # The state that a preview must show, unless no one could apply the write.
         self.preview: State | None = None
         self.needs_bypass = False
+        # The entries that the audit log must list as bypassed.
+        self.bypassed: set[Place] = set()
         self.require(action.by not in before.blocked, "the caller is blocked")
         self.perform(action)
         self.pause_for_departures()
@@ -87,9 +89,13 @@ class Expectation:
                 after.maximums.pop(namespace, None)
                 if maximum:
                     after.maximums[namespace] = maximum
+                if maximum != before.maximums.get(namespace):
+                    after.schema_changes += ((namespace, LIMIT, "schema.put" if maximum else "schema.delete"),)
             case a.SecretSchema(namespace):
                 self.require_permission("write", *ENVIRONMENTS)
                 after.secret_schemas.add(namespace)
+                if namespace not in before.secret_schemas:
+                    after.schema_changes += ((namespace, API_KEY, "schema.put"),)
             case a.PutRole():
                 self.require_permission("auth", *ENVIRONMENTS)
             case a.PutBinding(user, is_viewer):
@@ -197,9 +203,23 @@ class Expectation:
             self.require_permission("abort", *(place.environment for place in changes.aborts))
             for protected in before.policies_of(namespace):
                 self.guard(write, protected)
+            if isinstance(write, a.Txn) and write.filler:
+                self.write_filler(write)
         for title, earlier in before.proposals.items():
             if supersedes(before, write, earlier):
                 del self.after.proposals[title]
+
+    def write_filler(self, write: a.Txn) -> None:
+        """Filler entries are new and never change, so the state only records how many there are."""
+        before, environment, revision = self.before, write.scope[1], len(self.after.revisions)
+        self.after.fillers[revision] = environment, write.filler
+        self.require_permission("write", environment)
+        for policy in before.policies_of(FILLER):
+            if environment in ("base", *PROTECTS[policy]):
+                can_bypass = write.bypass and before.can(write.by, "bypass", *PROTECTS[policy])
+                self.require(can_bypass, f"{policy} changes without approval", 2)
+                self.needs_bypass = True
+                self.bypassed.update(self.after.filler_places(revision))
 
     def propose(self, write: a.EntryWrite | a.BulkWrite) -> None:
         changes = self.changes
@@ -309,11 +329,26 @@ class Expectation:
             self.needs_bypass |= is_changed
             for place in protected:
                 self.after.origins[place] |= Origin.BYPASS
+            self.bypassed.update(protected)
+            if isinstance(write, ROLLOUT_ACTIONS):
+                self.bypass_in_rollout(write, covered)
         else:
             self.require(not is_changed, f"{policy} changes without approval", 2)
             # A write can also be rejected if the environment would receive the same value, or receive it later.
             self.may_fail |= bool(protected)
             self.may_fail |= isinstance(write, ROLLOUT_ACTIONS) and environment in ("base", *covered)
+
+    def bypass_in_rollout(self, write: a.EntryWrite, covered: tuple[str, ...]) -> None:
+        """Records the entry that a rollout action writes, if a policy for these environments protects it."""
+        place = write.place
+        if isinstance(write, a.Promote):
+            # Like an abort, ending the rollout needs no approval. Writing the stable value does.
+            if set(self.before.readers(place)) & set(covered):
+                self.bypassed.add(place)
+        elif place.environment in ("base", *covered):
+            self.bypassed.add(place.rollout_entry())
+            if isinstance(write, a.Start):
+                self.after.rollouts[place].review = Review(bypass=REASON)
 
     def reached_policies(self, proposal: Proposal) -> dict[str, int]:
         """Returns the approvals that a proposal needs from the reviewers of each protected environment."""
@@ -366,6 +401,8 @@ class Expectation:
         if not self.missing_approvals(proposal):
             del self.after.proposals[write.propose]
             self.apply(write, changes)
+            if isinstance(write, a.Start):
+                self.after.rollouts[write.place].review = Review(write.propose, write.by, frozenset(proposal.approvers))
             self.preview = None if self.objections else self.after
         elif self.missing_approvals(proposal) == missing:
             deciding = self.reached_policies(proposal) or [write.scope[1]]

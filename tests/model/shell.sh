@@ -31,6 +31,13 @@ save_fingerprint() {
     tee plan.json && grep -oP '"fingerprint":\K"[^"]*"' plan.json >fingerprint.new && mv fingerprint.new fingerprint
 }
 
+# Usage: filler_options NAMESPACE ENV PREFIX COUNT
+# Prints the `txn` options that set the keys PREFIX-1 to PREFIX-COUNT. The command's `--env` applies to them.
+filler_options() { seq -f "--set $1 $3-%g 0" "$4"; }
+
+# Prints the same as JSON operations, separated by commas.
+filler_operations() { seq -s , -f '{"op":"set","namespace":"'"$1"'","env":"'"$2"'","key":"'"$3"'-%g","value":0}' "$4"; }
+
 # Usage: operate OPERATION
 #   restart, restore, wait, late-report   Performs the action of that name.
 #   job/NAMESPACE/ENV/USER                Runs a job with job.token.

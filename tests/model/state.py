@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from actions import BulkWrite, EntryWrite
 from assignment import receives_candidate
-from world import ENVIRONMENTS, KEYS, LAYERS, MASK, PLACES, PROTECTS, UNUSABLE, USERS, Place, is_granted
+from world import ENVIRONMENTS, FILLER, KEYS, LAYERS, MASK, PLACES, PROTECTS, UNUSABLE, USERS, Place, is_granted
 
 from features import has_origins
 
@@ -36,6 +36,15 @@ class Origin(Flag):
 Edits = dict[Place, Value | None]
 
 
+class Review(NamedTuple):
+    """The proposal or the bypass that allowed a write."""
+
+    title: str | None = None
+    author: str | None = None
+    approvers: frozenset[str] = frozenset()
+    bypass: str | None = None
+
+
 @dataclass
 class Rollout:
     number: int
@@ -50,6 +59,7 @@ class Rollout:
     is_outdated: bool = False
     # Whether a proposal started the rollout.
     is_approved: bool = False
+    review: Review | None = None
 
     @property
     def is_usable(self) -> bool:
@@ -135,6 +145,8 @@ class State:
     maximums: dict[str, int] = field(default_factory=dict)
     # The namespaces in which `api-key` has a schema.
     secret_schemas: set[str] = field(default_factory=set)
+    # The namespace, the key and the type of audit record of each schema change.
+    schema_changes: tuple[tuple[str, str, str], ...] = ()
     # The people whose binding currently has the `viewer` role instead of their own.
     viewers: set[str] = field(default_factory=set)
     blocked: set[str] = field(default_factory=set)
@@ -149,6 +161,8 @@ class State:
     revisions: tuple["State", ...] = ()
     # The revisions that the timer wrote concurrently, in an unknown order.
     unordered: set[int] = field(default_factory=set)
+    # The environment and the number of filler entries of each revision that wrote some.
+    fillers: dict[int, tuple[str, int]] = field(default_factory=dict)
     # For each restore, the revision that it jumped to and the number of versions that each entry had.
     jumps: tuple[tuple[int, dict[Place, int]], ...] = ()
 
@@ -164,6 +178,10 @@ class State:
 
     def at(self, revision: int) -> "State":
         return self.revisions[revision - 1] if revision else State()
+
+    def filler_places(self, revision: int) -> list[Place]:
+        environment, count = self.fillers[revision]
+        return [Place(FILLER, environment, f"r{revision}-{number}") for number in range(1, count + 1)]
 
     def revision_of(self, place: Place, version: int | None) -> int:
         """Returns the revision that wrote the version or, for `None`, started the rollout. Returns 0 if none did."""

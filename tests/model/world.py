@@ -36,7 +36,10 @@ APPLICATIONS += tuple(("shop", name) for name in CUSTOM)
 WORKER = ("shop", "production")
 # The partner is an application that can read both of its layers, but only reveal the secrets in `acme`.
 PARTNER = ("acme", "production")
+# The namespace of the entries that only make a transaction large.
+FILLER = "filler"
 MASK = "********"
+REASON = "incident"
 SECRET_SCHEMA = {"type": "string"}
 
 EDIT = "read write delete rollback propose approve abort"
@@ -66,6 +69,13 @@ def is_granted(caller: str, permission: str, *environments: str) -> bool:
     return granted.issuperset(environments)
 
 
+def display_name(caller: str) -> str:
+    """Returns the name under which the product lists a caller."""
+    if caller in PEOPLE:
+        return f"{caller}@example.com"
+    return "bootstrap" if caller == "admin" else caller
+
+
 class Place(NamedTuple):
     namespace: str
     environment: str
@@ -76,6 +86,9 @@ class Place(NamedTuple):
 
     def parent(self) -> "Place | None":
         return next(iter(self.lookup_order()[1:]), None)
+
+    def rollout_entry(self) -> "Place":
+        return self._replace(key=f"rollout/{self.key}")
 
 
 PLACES = [Place(namespace, env, key) for namespace in NAMESPACES for env in ENVIRONMENTS for key in KEYS]

@@ -1,0 +1,29 @@
+"""Sequences that every run checks, because a few seeds rarely contain them. Every action must succeed."""
+
+import actions as a
+from world import FILLER, LIMIT, Place
+
+SHOP = Place("shop", "production", LIMIT)
+ACME = Place("acme", "production", LIMIT)
+STAGING = Place("shop", "staging", LIMIT)
+
+EXAMPLES: dict[str, list[a.Action]] = {
+    "large transactions, schemas and timed promotions": [
+        a.Set(STAGING, 1),
+        a.Protect("shop", 1),
+        # Only the last entry needs the bypass, and then all entries but the last.
+        a.Txn(("shop", "production"), {LIMIT: 2}, filler=128, bypass=True),
+        a.Protect(FILLER, 1),
+        a.Txn(("acme", "production"), {LIMIT: 3}, filler=200, bypass=True, via="http"),
+        a.Schema("shop", 1000),
+        a.Schema("shop", None),
+        a.Protect("acme", 1),
+        # One rollout is approved, one bypasses approval, and one needs neither.
+        a.Start(SHOP, 4, timed=True, by="ci", propose="P1"),
+        a.Approve("P1", by="ada"),
+        a.Start(ACME, 5, timed=True, bypass=True),
+        a.Start(STAGING, 6, timed=True),
+        a.Wait(),
+        a.Wait(),
+    ],
+}
