@@ -151,6 +151,9 @@ class Abort(EntryWrite):
     pass
 
 
+ROLLOUT_ACTIONS = (Start, Advance, Pause, Resume, Promote, Abort)
+
+
 @dataclass
 class Plan(Action):
     """Saves a plan, so that other actions can happen before it is applied."""
@@ -187,6 +190,15 @@ class Protect(Action):
     approvals: int
     bypass: bool = False
     environment: str = "production"
+    _: KW_ONLY
+    checks: tuple[str, ...] = ()
+
+
+@dataclass
+class ForgetCheck(Action):
+    """Makes a name a check only under the policies that list it now."""
+
+    name: str
 
 
 @dataclass

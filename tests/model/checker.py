@@ -16,6 +16,7 @@ import clients
 import observe
 import previews
 import repeats
+from approvals import uncounted_approvers
 from changes import file_of
 from deployment import Deployment
 from interfaces import can_plan, commands, numbered, plan, review
@@ -23,7 +24,7 @@ from properties import Attempt, Properties, check_false_conflicts, may_conflict
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION, TOO_NEW
 
-from features import has_complete_audit, has_plans, has_repeatable_puts, tracks_silent_clients
+from features import can_forget_checks, has_plans, has_repeatable_puts, is_after_0_5, tracks_silent_clients
 from model import Expectation, declares_secrets
 
 # Counts each kind of action by interface and by whether it succeeded.
@@ -77,7 +78,7 @@ class Checker(ExitStack):
                 )
             case a.Txn() if action.filler:
                 # The model doesn't predict what a preview, a review or a revert does with filler entries.
-                return has_complete_audit() and not (action.preview or action.propose)
+                return is_after_0_5() and not (action.preview or action.propose)
             case a.Revert(place, version) if self.state.revision_of(place, version) in self.state.fillers:
                 return False
             case a.Revert(place, version) | a.RevertTo(_, place, version):
@@ -90,6 +91,8 @@ class Checker(ExitStack):
                 return self.state.backup is not None
             case a.AccessAction() if not has_repeatable_puts():
                 return False
+            case a.ForgetCheck():
+                return can_forget_checks()
             case a.SecretSchema(namespace) if namespace not in self.state.secret_schemas:
                 # The model doesn't predict which proposals and plans a secret's new schema outdates.
                 return not (self.state.proposals or self.state.plan)
@@ -257,8 +260,9 @@ class Checker(ExitStack):
                     yield self.violation(10, f"an environment lists the wrong {next(iter(found))[0]}", str(found))
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
                 yield self.violation(2, "the bypass was not audited")
-            if has_complete_audit() and not expected.objections:
+            if is_after_0_5() and not expected.objections:
                 yield from (self.violation(*fault) for fault in audit.check(self.deployment, expected, last_record))
+                yield from self.check_approvals(attempt)
             if isinstance(action, a.Erase) and (left := observe.old_values(self.deployment, action.place)):
                 yield self.violation(9, "left old values", str(left))
             if isinstance(action, a.Approve) and action.title not in self.state.proposals:
@@ -285,6 +289,15 @@ class Checker(ExitStack):
             faults += clients.check_lockouts(self.deployment, self.state)
         self.has_diverged |= bool(faults)
         yield from (self.violation(*fault) for fault in faults)
+
+    def check_approvals(self, attempt: Attempt) -> Iterator[Violation]:
+        if found := observe.approval_differences(self.deployment, self.state):
+            yield self.violation(22, f"a proposal has the wrong {next(iter(found))[0]}", str(found))
+        action = attempt.action
+        if isinstance(action, a.Approve) and action.title in self.state.proposals and attempt.stderr is not None:
+            is_uncounted = action.by in uncounted_approvers(self.state, self.state.proposals[action.title])
+            if is_uncounted and f"doesn't count: {action.by}" not in attempt.stderr:
+                yield self.violation(22, "the CLI didn't say that the approval doesn't count")
 
     def check_jump(self, last_revision: int) -> Iterator[Violation]:
         """The jump depends on the clock, so the model checks it and then predicts all later versions from it."""

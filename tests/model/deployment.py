@@ -22,7 +22,7 @@ from issuer import issuer_options, jwt
 from launcher import private_file, until
 from llm_config import Client, LiveConfig, Options
 from workloads import Workloads
-from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE, WORKER, Place
+from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE, TOKEN_USER, WORKER, Place
 
 from features import tracks_silent_clients
 
@@ -109,7 +109,7 @@ class Deployment:
                     create("POST", "auth/bindings", name=role, group=caller, **scope)
                     token = jwt(caller, caller, lifetime_hours=1000)
                 else:
-                    token = create("POST", "auth/tokens", name=caller, service=True, **scope)["token"]
+                    token = create("POST", "auth/tokens", name=caller, service=caller != TOKEN_USER, **scope)["token"]
             self.cluster.call("GET", "auth/whoami", token=token)
             private_file(self.directory / f"{caller}.token", token)
 

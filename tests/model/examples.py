@@ -26,4 +26,19 @@ EXAMPLES: dict[str, list[a.Action]] = {
         a.Wait(),
         a.Wait(),
     ],
+    "a person who was listed as a check": [
+        a.Protect("shop", 1, checks=("evals",), via="http"),
+        a.Protect("acme", 1, checks=("cleo",), via="console"),
+        a.Protect("acme", 1, bypass=True),
+        # She is still a person in another namespace.
+        a.Set(SHOP, 1, by="ci", propose="P1"),
+        a.Approve("P1", by="cleo"),
+        a.Approve("P1", by="evals"),
+        # The approval that she gives as a check stays one, but her next approval counts.
+        a.Set(ACME, 2, by="ci", propose="P2"),
+        a.Approve("P2", by="cleo"),
+        a.ForgetCheck("cleo"),
+        a.Set(ACME, 3, by="ci", propose="P3"),
+        a.Approve("P3", by="cleo"),
+    ],
 }

@@ -43,6 +43,6 @@ def can_forget_checks() -> bool:
     return bool(usage("policy", "forget-check"))
 
 
-def has_complete_audit() -> bool:
-    """Returns whether guarantees 19 to 21 apply. Only a `RELEASE` up to 0.5 is exempt, because no option shows them."""
+def is_after_0_5() -> bool:
+    """Returns whether the guarantees from 19 on apply. No option shows them, so only a `RELEASE` can be exempt."""
     return not os.environ.get("RELEASE") or can_forget_checks()

@@ -128,7 +128,10 @@ def cli(action: a.Action, state: State) -> str | None:
             return f"{run} history {namespace} --env {environment} --since 1d --output json"
         case a.Protect(namespace, approvals, bypass, environment):
             arguments = f"set {namespace} --approvals {approvals}" if approvals else f"delete {namespace}"
+            arguments += "".join(f" --check {name}" for name in action.checks)
             return f"{run} policy {arguments} --env {environment}" + f" --bypass {REASON}" * bypass
+        case a.ForgetCheck(name):
+            return f"{run} policy forget-check {name}"
         case a.Schema(namespace, None):
             return f"{run} schema delete {namespace} {LIMIT}"
         case a.Schema(namespace, maximum):
@@ -316,7 +319,11 @@ def http(action: a.Action, state: State) -> str | None:
             return call("POST", f"rollouts/{namespace}/alerts?env={environment}", alerts=[alert])
         case a.Protect(namespace, approvals, _, environment):
             path = f"policies/{namespace}?env={environment}"
-            return call("PUT", path, approvals=approvals) if approvals else call("DELETE", path)
+            if not approvals:
+                return call("DELETE", path)
+            return call("PUT", path, approvals=approvals, checks=action.checks or None)
+        case a.ForgetCheck(name):
+            return call("DELETE", f"auth/checks/{name}")
         case a.Schema(namespace, maximum):
             path = f"schemas/{namespace}/{LIMIT}"
             return call("PUT", path, schema={"maximum": maximum}) if maximum else call("DELETE", path)
@@ -403,7 +410,8 @@ def console(action: a.Action, state: State) -> str | None:
             return submit(url("rollout", place), verb(action), "propose-abort")
         case a.Protect(namespace, approvals, _, environment):
             button = "save" if approvals else "remove"
-            return submit(f"policy/{namespace}?env={environment}", button, approvals=approvals, sure="yes")
+            path, checks = f"policy/{namespace}?env={environment}", ", ".join(action.checks) or None
+            return submit(path, button, approvals=approvals, checks=checks, sure="yes")
         case a.Schema(namespace, int(maximum)) if namespace not in state.maximums:
             return submit(f"schemas/{namespace}", "save", key=LIMIT, schema=json.dumps({"maximum": maximum}))
         case a.Block(user):

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 import actions as a
+from approvals import required_checks
 from checker import Checker, Violation
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
@@ -14,6 +15,7 @@ from state import State
 from world import (
     API_KEY,
     APPLICATIONS,
+    CHECKS,
     ENVIRONMENTS,
     FILLER,
     GRANTS,
@@ -21,11 +23,13 @@ from world import (
     LIMIT,
     MASK,
     MONITORS,
+    NAMESPACES,
     PEOPLE,
     PLACES,
     PROMPT,
     PROTECTS,
     REBOUND,
+    TOKEN_USER,
     TOO_NEW,
     UNUSABLE,
     USERS,
@@ -34,7 +38,7 @@ from world import (
     prompt,
 )
 
-from features import has_complete_audit, has_origins, has_plans, has_repeatable_puts, tracks_silent_clients
+from features import can_forget_checks, has_origins, has_plans, has_repeatable_puts, is_after_0_5, tracks_silent_clients
 from model import Expectation
 
 T = TypeVar("T")
@@ -42,7 +46,7 @@ STEPS = 40
 # Every sequence has a backup, a restart and a restore. The last two come late, because they rule out `Wait`.
 BACKUP_STEPS = range(15, 28)
 OUTAGE_STEPS = range(28, 36)
-CALLERS = [caller for caller in GRANTS if caller not in MONITORS]
+CALLERS = [caller for caller in GRANTS if caller not in (*MONITORS, *CHECKS)]
 NAMED_USERS = [user for user in USERS if user]
 INTERFACES = ("cli", "http", "console")
 PLANNABLE = (a.Set, a.Delete, a.Txn, a.Rollback, a.PromoteFrom, a.Revert, a.RevertTo)
@@ -175,7 +179,8 @@ class Machine(RuleBasedStateMachine):
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         options += [self.rerun_pipeline] * has_origins()
-        options += [self.write_large_transaction] * has_complete_audit()
+        options += [self.write_large_transaction] * is_after_0_5()
+        options += [self.review_with_checks] * can_forget_checks()
         options += [self.reapply_access, self.rebind] * has_repeatable_puts()
         options += [self.run_job, self.canary_with_jobs, self.lock_out] * tracks_silent_clients()
         self.pick(options)()
@@ -311,7 +316,12 @@ class Machine(RuleBasedStateMachine):
         if self.one_in(6):
             title = self.title()
             self.run(replace(write, by="ci", propose=title))
-            for reviewer in ("admin", "ada"):
+            checks = (
+                sorted(required_checks(self.state, self.state.proposals[title]))
+                if title in self.state.proposals
+                else []
+            )
+            for reviewer in ("admin", "ada", *checks):
                 if title in self.state.proposals:
                     self.run(a.Approve(title, by=reviewer))
             return
@@ -434,9 +444,25 @@ class Machine(RuleBasedStateMachine):
 
     def decide(self) -> None:
         title = self.pick(list(self.checker.proposal_scopes if self.one_in(10) else self.state.proposals))
-        self.perform(a.Decline(title) if self.one_in(6) else a.Approve(title))
+        callers = [*CALLERS, *CHECKS] if can_forget_checks() else CALLERS
+        self.perform(a.Decline(title) if self.one_in(6) else a.Approve(title), callers=callers)
         if title in self.state.proposals and self.one_in(2):
-            self.perform(a.Approve(title))
+            self.perform(a.Approve(title), callers=callers)
+
+    def review_with_checks(self) -> None:
+        """Lists a service or a person as a check, and changes that between the approvals of a proposal."""
+        name, title = self.pick([TOKEN_USER, *CHECKS]), self.title()
+        namespace = self.pick(NAMESPACES)
+        policy = a.Protect(namespace, self.pick([1, 2]), bypass=True, environment=self.pick(list(PROTECTS)))
+        place = Place(self.pick([namespace, *NAMESPACES]), self.pick(["base", *PROTECTS]), LIMIT)
+        self.run(replace(policy, checks=(name,), via=self.pick(INTERFACES)))
+        self.run(a.Set(place, self.value(LIMIT), by="ci", propose=title))
+        steps = [policy, a.ForgetCheck(name), a.Approve(title, by=name), a.Approve(title, by="ada")]
+        for step in self.data.draw(st.permutations(steps)):
+            if isinstance(step, a.ForgetCheck):
+                self.perform(step, callers=["admin", "ada"])
+            else:
+                self.run(replace(step, via=self.pick(INTERFACES)))
 
     def administer(self) -> None:
         namespace, kind = self.scope()[0], self.pick([a.Protect, a.Schema, a.Block, a.Backup])
@@ -460,7 +486,9 @@ class Machine(RuleBasedStateMachine):
         state = self.state
         puts: list[a.Action] = [a.SecretSchema(namespace) for namespace in sorted(state.secret_schemas)]
         puts += [a.Schema(namespace, maximum) for namespace, maximum in state.maximums.items()]
-        puts += [a.Protect(namespace, count, environment=env) for (namespace, env), count in state.policies.items()]
+        for (namespace, environment), count in state.policies.items():
+            checks = tuple(sorted(state.required_checks[namespace, environment]))
+            puts.append(a.Protect(namespace, count, environment=environment, checks=checks))
         puts += [a.PutRole(self.pick(["ada", "ben", "ci"])), a.PutBinding("ada", "ada" in state.viewers)]
         for put in puts:
             self.perform(put)

@@ -25,7 +25,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import STEPS, Machine
 
-from features import has_complete_audit, has_plans, has_repeatable_puts, tracks_silent_clients
+from features import can_forget_checks, has_plans, has_repeatable_puts, is_after_0_5, tracks_silent_clients
 
 # Each attempt starts a node, so the default of five minutes is mostly waiting.
 engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
@@ -156,6 +156,8 @@ def print_counts(counts: Counts) -> list[str]:
         kinds = [kind for kind in kinds if not issubclass(kind, a.ClientAction)]
     if not has_repeatable_puts():
         kinds = [kind for kind in kinds if not issubclass(kind, a.AccessAction)]
+    if not can_forget_checks():
+        kinds.remove(a.ForgetCheck)
     print(f"\n{'ACTION':12} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):
@@ -195,7 +197,7 @@ def main() -> int:
         return int(bool(violations))
 
     errors = [] if options.no_known else check_known_failures()
-    if has_complete_audit() and not options.no_known:
+    if is_after_0_5() and not options.no_known:
         errors += check_examples()
     COUNTS.clear()
     search = Search([] if options.no_known else KNOWN, options.keep_going, options.only)

@@ -6,11 +6,10 @@ The rules come from the guarantees and the manual. They never look at the produc
 from dataclasses import replace
 
 import actions as a
+from approvals import Missing, check_approvers, missing_approvals, reached_policies, reviewers
 from changes import changes_of, supersedes
 from state import Changes, Departure, Edits, Lockout, Origin, Proposal, Review, Rollout, State, Value, is_secret
-from world import API_KEY, APPLICATIONS, ENVIRONMENTS, FILLER, GRANTS, KEYS, LIMIT, PROTECTS, REASON, TOO_NEW, Place
-
-ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
+from world import API_KEY, APPLICATIONS, ENVIRONMENTS, FILLER, KEYS, LIMIT, PROTECTS, REASON, TOO_NEW, Place
 
 
 class Expectation:
@@ -50,7 +49,7 @@ class Expectation:
                 self.approve(after.proposals[title])
             case a.Decline(title) if self.require(title in before.proposals, "the proposal is closed"):
                 proposal = after.proposals.pop(title)
-                is_reviewer = action.by in self.reviewers(proposal)
+                is_reviewer = action.by in reviewers(before, proposal)
                 self.require(is_reviewer or action.by == proposal.write.by, "a permission is missing")
             case a.Plan(write):
                 planned = Expectation(before, write)
@@ -78,11 +77,20 @@ class Expectation:
                 self.require_permission("write", environment)
                 self.require_permission("bypass", environment)
                 previous = after.policies.pop((namespace, environment), 0)
-                self.needs_bypass = approvals < previous
+                previous_checks = after.required_checks.pop((namespace, environment), frozenset())
+                self.needs_bypass = approvals < previous or not previous_checks.issubset(action.checks)
                 self.require(bypass or not self.needs_bypass, "a policy is weakened without a reason", 2)
                 self.require(approvals or previous, "there is no policy")
                 if approvals:
                     after.policies[namespace, environment] = approvals
+                    after.required_checks[namespace, environment] = frozenset(action.checks)
+                    after.listed_checks.update((namespace, name) for name in action.checks)
+            case a.ForgetCheck(name):
+                self.require_permission("auth", *ENVIRONMENTS)
+                listings = {listing for listing in before.listed_checks if listing[1] == name}
+                self.require(listings, "the name is not a check")
+                current = {(scope[0], name) for scope, checks in before.required_checks.items() if name in checks}
+                after.listed_checks -= listings - current
             case a.Schema(namespace, maximum):
                 self.require_permission("write", *ENVIRONMENTS)
                 self.require(maximum or namespace in before.maximums, "there is no schema")
@@ -190,7 +198,7 @@ class Expectation:
             self.require_permission("read", environment, source if isinstance(source, str) else environment)
         if write.planned and before.plan:
             self.check_fingerprint(before.plan)
-        if not (changes.places or isinstance(write, ROLLOUT_ACTIONS)):
+        if not (changes.places or isinstance(write, a.ROLLOUT_ACTIONS)):
             self.require(not (changes.has_skipped or changes.has_conflict), "nothing can be reverted")
             self.may_fail |= changes.may_have_skipped or changes.may_have_conflict
             # With nothing to write, the permission may or may not be checked.
@@ -247,11 +255,12 @@ class Expectation:
         for place in (Place(write.scope[0], environment, key) for environment in ENVIRONMENTS for key in keys):
             self.may_fail |= state.has_changed(basis, place) or has_rollout_moved(basis, state, place)
         self.may_fail |= (state.policies, state.maximums) != (basis.policies, basis.maximums)
+        self.may_fail |= state.required_checks != basis.required_checks
 
     def apply(self, write: a.Write, changes: Changes) -> None:
         """Changes the state, regardless of who is allowed to."""
         state = self.after
-        if isinstance(write, ROLLOUT_ACTIONS):
+        if isinstance(write, a.ROLLOUT_ACTIONS):
             self.update_rollout(write)
         for place in changes.aborts:
             state.rollouts.pop(place, None)
@@ -330,13 +339,13 @@ class Expectation:
             for place in protected:
                 self.after.origins[place] |= Origin.BYPASS
             self.bypassed.update(protected)
-            if isinstance(write, ROLLOUT_ACTIONS):
+            if isinstance(write, a.ROLLOUT_ACTIONS):
                 self.bypass_in_rollout(write, covered)
         else:
             self.require(not is_changed, f"{policy} changes without approval", 2)
             # A write can also be rejected if the environment would receive the same value, or receive it later.
             self.may_fail |= bool(protected)
-            self.may_fail |= isinstance(write, ROLLOUT_ACTIONS) and environment in ("base", *covered)
+            self.may_fail |= isinstance(write, a.ROLLOUT_ACTIONS) and environment in ("base", *covered)
 
     def bypass_in_rollout(self, write: a.EntryWrite, covered: tuple[str, ...]) -> None:
         """Records the entry that a rollout action writes, if a policy for these environments protects it."""
@@ -350,33 +359,11 @@ class Expectation:
             if isinstance(write, a.Start):
                 self.after.rollouts[place].review = Review(bypass=REASON)
 
-    def reached_policies(self, proposal: Proposal) -> dict[str, int]:
-        """Returns the approvals that a proposal needs from the reviewers of each protected environment."""
-        state, (namespace, environment) = self.before, proposal.write.scope
-        readers = {environment, *(reader for place in proposal.changes.edits for reader in state.readers(place))}
-        # A rollout in base reaches an environment as soon as its override is deleted.
-        if environment == "base" and (isinstance(proposal.write, ROLLOUT_ACTIONS) or proposal.changes.aborts):
-            readers.update(ENVIRONMENTS)
-        return {env: count for env, count in state.policies_of(namespace).items() if readers & set(PROTECTS[env])}
-
-    def reviewers(self, proposal: Proposal) -> set[str]:
-        environments = [proposal.write.scope[1], *self.reached_policies(proposal)]
-        return {name for name in GRANTS for env in environments if self.before.can(name, "approve", env)}
-
-    def missing_approvals(self, proposal: Proposal) -> int:
-        state, (namespace, environment) = self.before, proposal.write.scope
-        policies = state.policies_of(namespace).items()
-        total = max((count for env, count in policies if environment in ("base", *PROTECTS[env])), default=1)
-        missing = [total - len(proposal.approvers)]
-        for protected, count in self.reached_policies(proposal).items():
-            missing.append(count - sum(state.can(name, "approve", protected) for name in proposal.approvers))
-        return max(0, *missing)
-
     def approve(self, proposal: Proposal) -> None:
         state, basis, write, caller = self.before, proposal.basis, proposal.write, self.action.by
         changes = proposal.changes
         self.require(caller != write.by, "the author approves their own proposal", 2)
-        for place in [write.place] if isinstance(write, ROLLOUT_ACTIONS) else changes.places:
+        for place in [write.place] if isinstance(write, a.ROLLOUT_ACTIONS) else changes.places:
             if place in changes.edits or isinstance(write, a.Promote):
                 # An entry that was created and deleted again is still as the author saw it.
                 is_absent = not (basis.stored(place) or state.stored(place) or state.was_secret(place))
@@ -385,27 +372,28 @@ class Expectation:
                 self.require(changes.aborts.issuperset(state.rollouts_over(place)), "a new rollout hides the value", 5)
             # A change to an inherited value can also outdate a proposal.
             self.may_fail |= any(state.has_changed(basis, other) for other in place.lookup_order())
-            if isinstance(write, ROLLOUT_ACTIONS) or place in changes.aborts:
+            if isinstance(write, a.ROLLOUT_ACTIONS) or place in changes.aborts:
                 then, now = basis.rollouts.get(place), state.rollouts.get(place)
                 self.require((then and then.number) == (now and now.number), "the rollout has ended", 6)
                 # Starting or ending a rollout also hides or exposes an inherited one.
                 related = [place] if isinstance(write, a.Advance) else place.lookup_order()
                 self.may_fail |= any(has_rollout_moved(basis, state, other) for other in related)
         self.may_fail |= caller in proposal.approvers
-        self.require(caller in self.reviewers(proposal), "the caller is not a reviewer", 2)
+        self.require(caller in reviewers(state, proposal), "the caller is not a reviewer", 2)
         # The next approval removes those that have stopped counting.
-        proposal.approvers &= self.reviewers(proposal)
-        missing = self.missing_approvals(proposal)
+        proposal.approvers &= reviewers(state, proposal)
+        missing = missing_approvals(state, proposal)
         proposal.approvers.add(caller)
+        proposal.checks = check_approvers(state, proposal)
         # After a policy is weakened, the proposal can already have enough approvals.
-        if not self.missing_approvals(proposal):
+        if missing_approvals(state, proposal) == Missing():
             del self.after.proposals[write.propose]
             self.apply(write, changes)
             if isinstance(write, a.Start):
                 self.after.rollouts[write.place].review = Review(write.propose, write.by, frozenset(proposal.approvers))
             self.preview = None if self.objections else self.after
-        elif self.missing_approvals(proposal) == missing:
-            deciding = self.reached_policies(proposal) or [write.scope[1]]
+        elif missing_approvals(state, proposal) == missing:
+            deciding = reached_policies(state, proposal) or [write.scope[1]]
             is_counted = any(state.can(caller, "approve", environment) for environment in deciding)
             self.require(is_counted, "the caller's approval doesn't count", 2)
 

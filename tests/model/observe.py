@@ -7,6 +7,7 @@ from itertools import product
 from typing import Any
 from urllib.error import HTTPError
 
+from approvals import missing_approvals, uncounted_approvers
 from deployment import Deployment
 from llm_config import LlmConfigError, Prompt
 from state import State, Value
@@ -50,6 +51,7 @@ def expected_store(state: State) -> Facts:
         facts[("pause", *place)] = (rollout.is_usable and not state.is_running(place)) or None
     facts |= {("proposal", title): True for title in state.proposals}
     facts |= {("policy", *scope): approvals for scope, approvals in state.policies.items()}
+    facts |= {("checks", *scope): sorted(checks) or None for scope, checks in state.required_checks.items()}
     facts |= {("schema", namespace, LIMIT): {"maximum": maximum} for namespace, maximum in state.maximums.items()}
     facts |= {("schema", namespace, API_KEY): SECRET_SCHEMA for namespace in state.secret_schemas}
     facts |= {("viewer", user): True for user in state.viewers}
@@ -74,6 +76,7 @@ def actual_store(deployment: Deployment) -> Facts:
     facts |= {("proposal", proposal["comment"]): True for proposal in deployment.pending_proposals()}
     for policy in deployment.items("policies"):
         facts["policy", policy["namespace"], policy["env"]] = policy["approvals"]
+        facts["checks", policy["namespace"], policy["env"]] = sorted(policy["checks"]) or None
     for namespace in NAMESPACES:
         for item in deployment.items(f"schemas/{namespace}"):
             facts["schema", namespace, item["key"]] = item["schema"]
@@ -100,6 +103,21 @@ def list_differences(deployment: Deployment, state: State) -> Differences:
             proposals = state.proposals.items()
             expected["proposals", query] = {title for title, item in proposals if item.write.scope[1] in sources}
             actual["proposals", query] = {item["comment"] for item in deployment.items(f"changes?{query}")}
+    return differences(expected, actual)
+
+
+def approval_differences(deployment: Deployment, state: State) -> Differences:
+    """Compares what each pending proposal is waiting for, and which of its approvals have a warning."""
+    expected: Facts = {}
+    actual: Facts = {}
+    for title, proposal in state.proposals.items():
+        people, checks = missing_approvals(state, proposal)
+        approvals = {0: [], 1: ["1 approval"]}.get(people, [f"{people} approvals"])
+        expected["requirements", title] = {*checks, *approvals}
+        expected["warnings", title] = uncounted_approvers(state, proposal)
+    for item in deployment.pending_proposals() if state.proposals else ():
+        actual["requirements", item["comment"]] = set(item["waits_for"])
+        actual["warnings", item["comment"]] = {each["name"] for each in item["approvals"] if each.get("warning")}
     return differences(expected, actual)
 
 

@@ -9,7 +9,7 @@ from state import Effects, Served, State
 from world import API_KEY, KEYS, MASK, PROTECTS, Place
 
 from features import has_origins, has_plans
-from model import ROLLOUT_ACTIONS, Expectation
+from model import Expectation
 
 # Each fault has a symptom and details.
 Faults = Iterator[tuple[str, str]]
@@ -117,7 +117,7 @@ def check_dry_run(dry_run: Any, expected: Expectation, succeeded: bool) -> Fault
     # A dry run is also for callers who will propose or confirm the write.
     if not (succeeded or expected.preview):
         yield "failed although its dry run succeeded", ""
-    if not succeeded or isinstance(expected.action, ROLLOUT_ACTIONS):
+    if not succeeded or isinstance(expected.action, a.ROLLOUT_ACTIONS):
         return
     shown = {change["key"]: change for change in dry_run["changes"]}
     for place, new in expected.changes.edits.items():

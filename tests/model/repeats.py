@@ -20,7 +20,8 @@ def is_repeat(state: State, action: a.Action) -> bool:
         case a.SecretSchema(namespace):
             return namespace in state.secret_schemas
         case a.Protect(namespace, approvals, _, environment):
-            return state.policies.get((namespace, environment)) == approvals
+            has_same_checks = state.required_checks.get((namespace, environment)) == frozenset(action.checks)
+            return state.policies.get((namespace, environment)) == approvals and has_same_checks
         case a.PutBinding(user, is_viewer):
             return is_viewer == (user in state.viewers)
     return isinstance(action, a.PutRole)

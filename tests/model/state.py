@@ -114,6 +114,8 @@ class Proposal:
     # The state that the author saw.
     basis: "State"
     approvers: set[str] = field(default_factory=set)
+    # The approvers who were checks at the latest approval. They never count as people for this proposal.
+    checks: set[str] = field(default_factory=set)
 
 
 class Departure(NamedTuple):
@@ -142,6 +144,10 @@ class State:
     proposals: dict[str, Proposal] = field(default_factory=dict)
     # The approvals that each namespace and environment requires.
     policies: dict[tuple[str, str], int] = field(default_factory=dict)
+    # The checks that each of those policies requires.
+    required_checks: dict[tuple[str, str], frozenset[str]] = field(default_factory=dict)
+    # Each namespace and name that a policy has listed as a check, even if the policy has changed since.
+    listed_checks: set[tuple[str, str]] = field(default_factory=set)
     maximums: dict[str, int] = field(default_factory=dict)
     # The namespaces in which `api-key` has a schema.
     secret_schemas: set[str] = field(default_factory=set)

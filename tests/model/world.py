@@ -51,11 +51,15 @@ GRANTS: dict[str, dict[str, tuple[str, ...]]] = {
     "contractor": {EDIT: ("base", "development", "staging", *CUSTOM), "read reveal": ("development",)},
     "oncall": {"read rollback delete abort bypass": ENVIRONMENTS},
     "ci": {"read propose": ENVIRONMENTS},
+    "evals": {"read approve": ENVIRONMENTS},
+    "cleo": {"read approve": ENVIRONMENTS},
     "alertmanager": {"abort": PRODUCTION},
     "staging-alerts": {"abort": ("staging",)},
 }
 # These callers only send alerts.
 MONITORS = ("alertmanager", "staging-alerts")
+# A policy can list these callers as checks. The first has a service token, and the second is a person with a token.
+CHECKS = SERVICE_CHECK, TOKEN_USER = ("evals", "cleo")
 # These callers sign in with SSO. The others have tokens.
 PEOPLE = ("ada", "ben", "contractor", "oncall")
 # These people have a single binding, which covers all environments and can be replaced.
