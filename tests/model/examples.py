@@ -1,11 +1,12 @@
 """Sequences that every run checks, because a few seeds rarely contain them. Every action must succeed."""
 
 import actions as a
-from world import FILLER, LIMIT, Place
+from world import API_KEY, FILLER, LIMIT, Place
 
 SHOP = Place("shop", "production", LIMIT)
 ACME = Place("acme", "production", LIMIT)
 STAGING = Place("shop", "staging", LIMIT)
+SECRET = Place("shop", "production", API_KEY)
 
 EXAMPLES: dict[str, list[a.Action]] = {
     "large transactions, schemas and timed promotions": [
@@ -40,5 +41,14 @@ EXAMPLES: dict[str, list[a.Action]] = {
         a.ForgetCheck("cleo"),
         a.Set(ACME, 3, by="ci", propose="P3"),
         a.Approve("P3", by="cleo"),
+    ],
+    "notices about secrets": [
+        a.SecretSchema("shop"),
+        a.Set(SECRET, "value.001", True),
+        a.Set(SECRET, "value.002", True),
+        a.Rollback(SECRET, 1, by="ada", preview=True),
+        a.Set(SECRET, "value.002", True, by="ben", propose="P1"),
+        a.Approve("P1", by="ada"),
+        a.Set(SECRET._replace(environment="base"), "value.003", preview=True),
     ],
 }

@@ -5,10 +5,10 @@ from itertools import pairwise, repeat
 from typing import Any
 
 import actions as a
-from state import Effects, Served, State
-from world import API_KEY, KEYS, MASK, PROTECTS, Place
+from state import Effects, Served, State, is_secret
+from world import API_KEY, ENVIRONMENTS, KEYS, MASK, PROTECTS, Place
 
-from features import has_origins, has_plans
+from features import has_origins, has_plans, is_after_0_5
 from model import Expectation
 
 # Each fault has a symptom and details.
@@ -93,11 +93,31 @@ def check_promotion_source(plan: Any, state: State, approval: a.Approve) -> Faul
         yield "the review showed the wrong stale keys", f"expected {stale}, found {plan['notices']}"
 
 
+def check_secret_warnings(plan: Any, expected: Expectation) -> Faults:
+    """A plan warns about a secret that it restores without validation, and about plaintext under a secret's key."""
+    state, caller = expected.before, expected.action.by
+    for place, value in expected.changes.edits.items():
+        if not (value and place.key == API_KEY):
+            continue
+        topics = {notice.get("topic") for notice in plan["notices"] if notice["key"] == place.key}
+        others = [env for env in ENVIRONMENTS if env != place.environment and state.can(caller, "read", env)]
+        is_secret_elsewhere = any(is_secret(state.stored(place._replace(environment=env))) for env in others)
+        if ("plaintext" in topics) != (is_secret_elsewhere and not value.is_secret):
+            yield "the plan was wrong about a plaintext key", f"{place}: {plan['notices']}"
+        is_restored = value.is_secret and isinstance(expected.action, a.UNDOING)
+        needs_validation = is_restored and place.namespace in state.secret_schemas
+        # An inherited `reveal` only covers the version that is served, which is never the restored one.
+        if ("schema" in topics) != (needs_validation and not state.can(caller, "reveal", place.environment)):
+            yield "the plan was wrong about validating a secret", f"{place}: {plan['notices']}"
+
+
 def check_plan(plan: Any, expected: Expectation, succeeded: bool) -> Faults:
     write, is_allowed, verdict = expected.action, False, ""
     assert isinstance(write, a.Write)
     if plan:
         yield from check_effects("plan", plan, expected)
+        if succeeded and is_after_0_5():
+            yield from check_secret_warnings(plan, expected)
         kinds = {notice["kind"] for notice in plan["notices"]}
         is_denied = plan["missing_permission"] or (plan["needs_approval"] and not write.bypass)
         is_denied = plan["cannot_propose"] if write.propose else is_denied
