@@ -57,6 +57,8 @@ BUGS_ARGS ?=
 SCENARIOS ?=
 # Arguments for `make model`. Example: MODEL_ARGS='--seed 7 --sequences 1'
 MODEL_ARGS ?= --minutes 30
+# Arguments for `make isolation-test`. Example: ISOLATION_ARGS='--seeds 20 --keep-going'
+ISOLATION_ARGS ?=
 # Arguments for `make soak`. Example: SOAK_ARGS='--minutes 240 --seed 7'
 SOAK_ARGS ?=
 
@@ -74,9 +76,9 @@ run: build ## start a local three-node cluster (Ctrl-C to stop)
 
 # The Rust and compatibility tests each saturate two CPUs, so concurrent tests would time out.
 .PHONY: test
-test: test-build ## run the Rust, Python, Node and compatibility tests
+test: test-build ## run the Rust, Python, Node, isolation and compatibility tests
 	@status=0; .ci/stages 'rust-test doc-test count-test' || status=1; \
-		.ci/stages python-test node-test || status=1; \
+		.ci/stages python-test 'node-test isolation-test' || status=1; \
 		.ci/stages compat-test && exit $$status
 
 # Only build the binaries that tests start. nextest builds the suites that TEST_ARGS selects.
@@ -162,6 +164,10 @@ python-test: build ## run the Python client's unit and integration tests
 .PHONY: node-test
 node-test: build ## run the Node client's unit and integration tests, and test the examples
 	@.ci/node test
+
+.PHONY: isolation-test
+isolation-test: build ## check that no response depends on a secret or an unreadable environment. ISOLATION_ARGS='--help'
+	@tests/isolation/run $(ISOLATION_ARGS)
 
 .PHONY: compat-test
 compat-test: test-build ## check that released names, tests and commands still work
