@@ -25,6 +25,7 @@ NOT_COVERED: dict[str, list[str]] = {
         *api("GET /auth/bindings/{name}, PUT /auth/bindings/{name}, DELETE /auth/bindings/{name}"),
         *api("GET /auth/users, POST /auth/users/block, POST /auth/users/unblock, POST /auth/users/delete"),
         *api("GET /auth/token-suspension, PUT /auth/token-suspension"),
+        *api("DELETE /auth/checks/{name}"),
         *api("GET /security/bans, DELETE /security/bans/{ip}"),
         *console("GET /access, POST /access"),
     ],
