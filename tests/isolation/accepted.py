@@ -90,6 +90,14 @@ def hidden_reference(_: Request, responses: list[Any]) -> list[Any]:
     return [None, None] if is_match else responses
 
 
+def backported_fix(request: Request, responses: list[Any]) -> list[Any]:
+    """A proposed promotion only warns about a value that its hidden source never received."""
+    warning = r"overwrites the value that is set in \w+, which was"
+    is_review = request.route.endswith("/plan") or "/changes/" in request.route
+    is_match = is_review and mentions(responses[0], warning) != mentions(responses[1], warning)
+    return [None, None] if is_match else responses
+
+
 SECRETS = ["secrets", "protected-secrets"]
 HIDDEN_KEYS = ["staging", "production"]
 HIDDEN = [*HIDDEN_KEYS, "production-values"]
@@ -100,6 +108,7 @@ ACCEPTED = [
     Accepted("Revision numbers and sizes", HIDDEN, kind_of_revision),
     Accepted("How other environments use `base`", ["production"], inherited_abort),
     Accepted("How other environments use `base`", HIDDEN, hidden_reference),
+    Accepted("The source of a proposed promotion", HIDDEN, backported_fix),
     Accepted("The length of a proposed secret", SECRETS, in_each(proposed_secret_length), is_common=True),
     Accepted("The results of other users' writes", SECRETS, in_each(privileged_comparisons)),
 ]
