@@ -138,3 +138,16 @@ fn write_without_an_environment_warns_that_the_key_is_a_secret_elsewhere() {
     cli.write("base.env", "GATEWAY=third\n");
     cli.ok("import shop base.env").says(warning);
 }
+
+#[test]
+fn rollback_warns_that_an_editors_secret_is_not_validated() {
+    let cli = Cli::secured();
+    let warning = "key is not checked against its schema";
+    cli.add_token("ed", "--role editor");
+    cli.ok("set shop key sk-first --string --secret");
+    cli.ok("set shop key sk-second --string");
+    cli.ok("rollback shop key 1 --token-file ed").omits(warning);
+    cli.pipe("schema put shop key -", r#"{"pattern": "^sk-s"}"#).ok();
+    cli.ok("rollback shop key 1 --token-file ed --expected-version 3").says(warning);
+    cli.ok("rollback shop key 2").omits(warning);
+}

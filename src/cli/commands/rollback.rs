@@ -4,6 +4,7 @@ use anyhow::{Context as _, bail, ensure};
 use llm_config_client::v1::plan_request::{self, Intent};
 use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, v1};
+use tokio::time::timeout;
 
 use crate::args::{Consistency, Rollback, Target};
 use crate::commands::clients::{self, Written};
@@ -12,8 +13,8 @@ use crate::commands::{changes, entries};
 use crate::error::{Usage, is_unimplemented};
 use crate::output::view::EntryView;
 use crate::output::{effects, name, one_line};
-use crate::session::hints::{self, Lookup};
-use crate::session::{Session, dry_run, stored};
+use crate::session::hints::{self, Lookup, NOTE_TIMEOUT};
+use crate::session::{Session, dry_run, permissions, stored};
 
 const NO_EARLIER_VALUE: &str =
     "the entry had no value before its latest version; to undo that version, use `delete`";
@@ -54,10 +55,28 @@ pub(crate) async fn run(session: &Session, args: Rollback) -> anyhow::Result<()>
     let entry =
         hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
             .await?;
-    let written = Written::from(&entry);
+    let (written, is_secret) = (Written::from(&entry), entry.secret);
     entries::print_entry(EntryView::new(entry)?, session.output)?;
     report::aborted_rollouts(&report::revision(session, &written).await);
+    if is_secret {
+        // The rollback has succeeded, so a failed check must not fail the command.
+        let _ =
+            timeout(NOTE_TIMEOUT, Box::pin(warn_if_unvalidated(&session.client, request))).await;
+    }
     clients::wait(session, written, args.wait).await
+}
+
+/// Warns if a restored secret wasn't checked against its schema. Only a plan reports that.
+async fn warn_if_unvalidated(client: &Client, request: v1::RollbackRequest) -> anyhow::Result<()> {
+    let caller = client.who_am_i(v1::WhoAmIRequest {}).await?;
+    let allows =
+        |action| permissions::allows(&caller, action, &request.namespace, &request.environment);
+    // With `reveal`, the plan would validate the secret again, and add an audit record.
+    if allows("read") && !allows("reveal") {
+        let request = v1::RollbackRequest { expected_version: None, ..request };
+        report::advice(&plans::get(client, intent(request)).await?, &["schema"]);
+    }
+    Ok(())
 }
 
 fn undo_options() -> v1::PlanOptions {
