@@ -55,6 +55,7 @@ async fn forget_check(session: &Session, name: String) -> anyhow::Result<()> {
     say!(
         "{name} is now a check only under the policies that list it; see `llm-config policy list`"
     );
+    say!("note: elsewhere, a token named {name} counts as a person, unless it is a service token");
     Ok(())
 }
 

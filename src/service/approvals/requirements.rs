@@ -100,11 +100,13 @@ impl Requirements {
         } else if approvals::is_check(state, name, namespace)? {
             format!(
                 "counts only as a check, because a policy has listed that name as one; if {name} is a person, an \
-                 administrator can run `llm-config policy forget-check {}`",
+                 administrator can remove it from the policy, and then run `llm-config policy forget-check {}`",
                 shell_quoted(name)
             )
         } else {
-            "approved as a check, which this proposal doesn't require".to_owned()
+            "approved as a check, which this proposal doesn't require; ask another reviewer, or withdraw the \
+             proposal and create it again"
+                .to_owned()
         };
         Ok(Some(format!("{name} {reason}")))
     }
