@@ -90,14 +90,20 @@ def hidden_reference(_: Request, responses: list[Any]) -> list[Any]:
     return [None, None] if is_match else responses
 
 
-def backported_fix(request: Request, responses: list[Any]) -> list[Any]:
-    """A proposed promotion only warns about a value that its hidden source never received."""
-    warning = r"overwrites the value that is set in \w+, which was"
-    is_review = request.route.endswith("/plan") or "/changes/" in request.route
-    is_match = is_review and mentions(responses[0], warning) != mentions(responses[1], warning)
-    return [None, None] if is_match else responses
+def review_warning(pattern: str) -> Conceal:
+    """Accepts that the reviews of a proposal differ in one of its author's warnings."""
+
+    def conceal(request: Request, responses: list[Any]) -> list[Any]:
+        is_plan = request.route == "POST /api/v1/plan" and "proposal" in request.body
+        is_review = is_plan or request.route.endswith("/console/change/{ns}/{id}")
+        first, second = (re.findall(pattern, json.dumps(response["body"])) for response in responses)
+        return [None, None] if is_review and first != second else responses
+
+    return conceal
 
 
+OVERWRITTEN_FIX = r"overwrites the value that is set in \w+, which was"
+EARLIER_SECRET = r"restores an earlier secret[^:\"]*: it was [^(]*\(revision \d+"
 SECRETS = ["secrets", "protected-secrets"]
 HIDDEN_KEYS = ["staging", "production"]
 HIDDEN = [*HIDDEN_KEYS, "production-values"]
@@ -108,7 +114,8 @@ ACCEPTED = [
     Accepted("Revision numbers and sizes", HIDDEN, kind_of_revision),
     Accepted("How other environments use `base`", ["production"], inherited_abort),
     Accepted("How other environments use `base`", HIDDEN, hidden_reference),
-    Accepted("The source of a proposed promotion", HIDDEN, backported_fix),
+    Accepted("The source of a proposed promotion", HIDDEN, review_warning(OVERWRITTEN_FIX)),
+    Accepted("A proposal that restores an earlier secret", SECRETS, review_warning(EARLIER_SECRET)),
     Accepted("The length of a proposed secret", SECRETS, in_each(proposed_secret_length), is_common=True),
     Accepted("The results of other users' writes", SECRETS, in_each(privileged_comparisons)),
 ]
