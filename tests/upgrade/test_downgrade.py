@@ -129,13 +129,15 @@ def use_format_8(company: Company, name: str, binary: Path) -> None:
         # The secret and the role are unchanged.
         f"import {name} secret.json --secret",
         f"role put {name} --grant read,reveal@lab",
+        # An admin would be added to the approvers of earlier stages, whose output must not change.
+        f"role put {name}-issuer --grant auth --grant read,reveal@lab",
         # The second command moves the binding to another group.
-        f"binding put {name}-moved --group {name}-before --role admin",
-        f"binding put {name}-moved --group {name}-after --role admin",
+        f"binding put {name}-moved --group {name}-before --role {name}-issuer",
+        f"binding put {name}-moved --group {name}-after --role {name}-issuer",
     ):
         company.run(line, binary=binary)
     # A token that a user creates stores its creator.
-    company.run(f"token create {name}-job --service --role viewer", jwt("grace", f"{name}-after"), binary)
+    company.run(f"token create {name}-job --service --role {name}", jwt("grace", f"{name}-after"), binary)
 
 
 @pytest.mark.parametrize(("release", "old_format"), FORMATS.items(), ids=[release.commit for release in FORMATS])
