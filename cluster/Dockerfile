@@ -1,6 +1,6 @@
 # Builds an image with the server and the CLI. Run from the repository root:
 #
-#   docker build -f cluster/Dockerfile -t llm-config-manager:0.5.0 .
+#   docker build -f cluster/Dockerfile -t llm-config-manager:0.6.0 .
 #
 # The first build compiles RocksDB, which takes about 30 minutes on two cores. That layer is then
 # cached until Cargo.lock or a Cargo.toml changes. BuildKit is not required.
@@ -8,7 +8,7 @@
 # To package prebuilt binaries (built on Debian 12 or against an older glibc), use the `prebuilt`
 # target:
 #
-#   docker build -f cluster/Dockerfile --target prebuilt -t llm-config-manager:0.5.0 BINARY_DIR
+#   docker build -f cluster/Dockerfile --target prebuilt -t llm-config-manager:0.6.0 BINARY_DIR
 ARG BASE_IMAGE=debian:bookworm-slim
 ARG BUILD_IMAGE=rust:1.95-bookworm
 

@@ -34,7 +34,7 @@
 # This setup does not survive a host failure. In production, run each node on a separate host.
 
 x-container: &container
-  image: ${LLM_CONFIG_IMAGE:-llm-config-manager:0.5.0}
+  image: ${LLM_CONFIG_IMAGE:-llm-config-manager:0.6.0}
   networks: [cluster]
   read_only: true
   tmpfs: [/tmp]

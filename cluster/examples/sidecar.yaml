@@ -30,7 +30,7 @@ spec:
           type: RuntimeDefault
       initContainers:
         - name: llm-config
-          image: registry.example/llm-config-manager:0.5.0
+          image: registry.example/llm-config-manager:0.6.0
           # Makes this a sidecar, which keeps running next to the application.
           restartPolicy: Always
           command: [llm-config, export, --namespace, app, --env, production, --resolve, --follow, /config/app.json]
@@ -67,7 +67,7 @@ spec:
       containers:
         # Replace this container with your application. It can run as any user.
         - name: app
-          image: registry.example/llm-config-manager:0.5.0
+          image: registry.example/llm-config-manager:0.6.0
           command: [/bin/sh, -c, "trap exit TERM; while cat /config/app.json; do sleep 10 & wait; done"]
           resources:
             limits: {memory: 32Mi}

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
   annotations:
     # Keep the backups when the release is uninstalled.
@@ -27,7 +27,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/component: backup
 spec:
@@ -42,7 +42,7 @@ spec:
       labels:
         app.kubernetes.io/name: llm-config-manager
         app.kubernetes.io/instance: llm-config-manager
-        app.kubernetes.io/version: "0.5.0"
+        app.kubernetes.io/version: "0.6.0"
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: backup
     spec:
@@ -53,7 +53,7 @@ spec:
           labels:
             app.kubernetes.io/name: llm-config-manager
             app.kubernetes.io/instance: llm-config-manager
-            app.kubernetes.io/version: "0.5.0"
+            app.kubernetes.io/version: "0.6.0"
             app.kubernetes.io/managed-by: kubectl
             app.kubernetes.io/component: backup
         spec:
@@ -72,7 +72,7 @@ spec:
           automountServiceAccountToken: false
           containers:
             - name: backup
-              image: llm-config-manager:0.5.0
+              image: llm-config-manager:0.6.0
               imagePullPolicy: IfNotPresent
               resources:
                 limits:

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
 data:
   # Configuration shared by all nodes. start.sh adds the node-specific options.

@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
   annotations:
     # The bootstrap Job recognizes a first installation by this annotation and a generation of 1.

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/component: node
 spec:
@@ -38,7 +38,7 @@ spec:
         app.kubernetes.io/instance: llm-config-manager
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: llm-config-manager
-        app.kubernetes.io/version: 0.5.0
+        app.kubernetes.io/version: 0.6.0
         app.kubernetes.io/component: node
       annotations:
         checksum/config: 3661d15b50176898961e0257fd3db40ba73ddb900f3809d16e296a2015ef465a
@@ -78,7 +78,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: llm-config-manager
-          image: llm-config-manager:0.5.0
+          image: llm-config-manager:0.6.0
           imagePullPolicy: IfNotPresent
           command: [/bin/sh, /etc/llm-config/start.sh]
           env:

@@ -2,8 +2,8 @@ apiVersion: v2
 name: llm-config-manager
 description: Replicated configuration store for LLM applications
 type: application
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
 # Required for PodDisruptionBudget.unhealthyPodEvictionPolicy and
 # StatefulSet.persistentVolumeClaimRetentionPolicy.
 kubeVersion: ">=1.27.0-0"

@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/component: bootstrap
 spec:
@@ -22,7 +22,7 @@ spec:
       labels:
         app.kubernetes.io/name: llm-config-manager
         app.kubernetes.io/instance: llm-config-manager
-        app.kubernetes.io/version: "0.5.0"
+        app.kubernetes.io/version: "0.6.0"
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: bootstrap
         job-name: llm-config-manager-bootstrap
@@ -42,7 +42,7 @@ spec:
       automountServiceAccountToken: true
       containers:
         - name: bootstrap
-          image: llm-config-manager:0.5.0
+          image: llm-config-manager:0.6.0
           imagePullPolicy: IfNotPresent
           resources:
             limits:

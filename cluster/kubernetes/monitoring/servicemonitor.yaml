@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/instance: llm-config-manager
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/name: llm-config-manager
-    app.kubernetes.io/version: 0.5.0
+    app.kubernetes.io/version: 0.6.0
     release: kube-prometheus-stack
 spec:
   # Select the headless Service so that unready pods are scraped too.

@@ -1,2 +1,2 @@
 /** The package version. The API is versioned separately, in the URL path. */
-export const version: string = "0.5.0";
+export const version: string = "0.6.0";

@@ -145,7 +145,7 @@ install_release() {
 upgrade() {
     local ids
     ids=$(member_ids)
-    change --set image.tag=0.5.0 --wait --timeout 10m
+    change --set image.tag=0.6.0 --wait --timeout 10m
     healthy
     assert_equal "node IDs after the upgrade" "$ids" "$(member_ids)"
 }

@@ -4,7 +4,7 @@
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
-install_release 0.5.0-released
+install_release 0.5.0
 start_writes
 upgrade
 assert_equal "format after the upgrade" 8 "$(active_format)"
@@ -17,7 +17,7 @@ finish_writes
 uninstall
 delete_namespace
 
-install_release 0.4.0 0.5.0
+install_release 0.4.0 0.6.0
 healthy
 uninstall
 delete_namespace

@@ -5,7 +5,7 @@ source "$(dirname "$0")/../lib/scenario.sh"
 
 install_release 0.3.0
 lose_all_volumes
-change --set image.tag=0.5.0
+change --set image.tag=0.6.0
 wait_for 180 "the Job to fail" bootstrap_job_logged "nothing was created or restored"
 throughout 15 "no ready pod" no_pod_is_ready
 ! kube get configmap llm-config-manager-cluster || fail "the Job recorded a cluster that no server confirmed"

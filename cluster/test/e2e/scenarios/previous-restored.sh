@@ -9,7 +9,7 @@ record() { kube get configmap llm-config-manager-cluster --ignore-not-found -o '
 install_release 0.3.0
 lcm set app key value --string
 cron_job_guide --from=cronjob
-change --set image.tag=0.5.0,restore.from=latest
+change --set image.tag=0.6.0,restore.from=latest
 bootstrap_job_ends Complete "ignoring restore.from"
 assert_equal record '{"ignored-restore-from":"latest"}' "$(record)"
 
