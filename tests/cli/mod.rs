@@ -32,6 +32,7 @@ mod prompts;
 mod proposed_secrets;
 mod provider_keys;
 mod proxy;
+mod redeploys;
 mod rollouts;
 mod round_trips;
 mod run;

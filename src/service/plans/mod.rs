@@ -14,6 +14,7 @@ mod past_secrets;
 mod plaintext_keys;
 mod promote;
 mod providers;
+mod repeats;
 pub(crate) mod requests;
 mod revert;
 mod revisions;

@@ -14,8 +14,8 @@ const QUOTED_BYTES: usize = 200;
 const STORED_KINDS: [NoticeKind; 3] =
     [NoticeKind::Conflict, NoticeKind::Warning, NoticeKind::Skipped];
 /// The other topics follow from a proposal's operations.
-const STORED_TOPICS: [Topic; 4] =
-    [Topic::Empty, Topic::Override, Topic::Provider, Topic::Withdrawn];
+const STORED_TOPICS: [Topic; 5] =
+    [Topic::Empty, Topic::Override, Topic::Provider, Topic::Repeat, Topic::Withdrawn];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
@@ -55,6 +55,8 @@ pub enum Topic {
     Schema,
     /// A value is stored in plaintext, although its key is a secret in another environment.
     Plaintext,
+    /// A rollback finds several versions with the same value.
+    Repeat,
 }
 
 impl Topic {
@@ -69,6 +71,7 @@ impl Topic {
             Self::Empty => "empty",
             Self::Override => "override",
             Self::Provider => "provider",
+            Self::Repeat => "repeat",
             Self::Routine => "routine",
             Self::Schema => "schema",
             Self::Type => "type",

@@ -1,28 +1,25 @@
 //! Drafts the writes that restore a version of one entry, or undo its latest change.
 
-use llm_config_domain::effects::{Point, recent_versions, version_at};
+use llm_config_domain::effects::{Point, version_at};
 use llm_config_domain::query::QueryError;
-use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Address, Entry, Permissions, Rejection, query};
 use llm_config_replica::View;
 use llm_config_values::shell_quoted;
 use tokio::task::block_in_place;
 
-use super::draft::{Draft, is_same, plaintext};
+use super::draft::Draft;
+use super::repeats::{LOOKBACK_VERSIONS, Repeats, is_repeat};
 use super::undo::{Undo, exposes_secret};
 use crate::Service;
 use crate::error::{Result, ServiceError};
 use crate::request::query_error;
 
-/// The number of versions that are searched for the latest change, unless the history limit is lower.
-const LOOKBACK_VERSIONS: usize = 1_000;
-
 impl Service {
     /// Returns the number of the version that a rollback returns to by default, which may be a
     /// deletion, or 0 if there is none. `latest` is the entry's latest version.
     pub fn default_rollback_version(&self, latest: &Entry) -> Result<u64> {
-        let change = block_in_place(|| latest_change(&self.replica().view(), latest))?;
-        self.previous_version(&change)
+        let repeats = block_in_place(|| Repeats::find(&self.replica().view(), latest))?;
+        self.previous_version(repeats.undone())
     }
 }
 
@@ -73,36 +70,20 @@ fn restore(view: &View, permissions: &Permissions, old: Entry) -> Result<Draft> 
     Ok(Draft { restored_version: Some(version), ..undo.finish()? })
 }
 
-/// Returns whether `later` only wrote `earlier` again, as a retried job does.
-fn is_repeat(earlier: &Entry, later: &Entry) -> bool {
-    // Comparing secrets requires `reveal`, and a rollout has state outside its value.
-    let is_comparable = plaintext(later).is_some() && rollout(later).is_none();
-    is_comparable && is_same(Some(earlier), Some(later))
-}
-
-/// Returns the version that introduced the value of `latest`, or the oldest version searched.
-fn latest_change(view: &View, latest: &Entry) -> Result<Entry> {
-    let mut change = latest.clone();
-    for earlier in recent_versions(view, latest)?.take(LOOKBACK_VERSIONS) {
-        let earlier = earlier?;
-        // Only the last version of each revision was ever served.
-        if earlier.revision == change.revision {
-            continue;
-        }
-        if !is_repeat(&earlier, &change) {
-            break;
-        }
-        change = earlier;
-    }
-    Ok(change)
-}
-
 fn undo_latest(view: &View, permissions: &Permissions, address: &Address) -> Result<Draft> {
-    let not_found = |what| ServiceError::NotFound { what, revision: None };
     let Some(latest) = version_at(view, address, Point::NOW)? else {
-        return Err(not_found(format!("entry {address} not found")));
+        let what = format!("entry {address} not found");
+        return Err(ServiceError::NotFound { what, revision: None });
     };
-    let change = latest_change(view, &latest)?;
+    let repeats = Repeats::find(view, &latest)?;
+    let mut draft = undo_change(view, permissions, &repeats)?;
+    draft.notices.extend(repeats.notice(|version| command(address, version)));
+    Ok(draft)
+}
+
+fn undo_change(view: &View, permissions: &Permissions, repeats: &Repeats) -> Result<Draft> {
+    let change = repeats.undone();
+    let address = &change.address;
     let before = Point::Revision(change.revision - 1);
     let mut undo = Undo::new(view, permissions, before, "rollback of the new entry".into());
     let previous = undo.then.stored(address)?;
@@ -117,9 +98,9 @@ fn undo_latest(view: &View, permissions: &Permissions, address: &Address) -> Res
     if !is_retained {
         let what =
             "the entry's previous version is no longer retained; use `set` to change its value";
-        return Err(not_found(what.into()));
+        return Err(ServiceError::NotFound { what: what.into(), revision: None });
     }
-    if previous.as_ref().is_some_and(|entry| is_repeat(entry, &change)) {
+    if repeats.are_retries() && previous.as_ref().is_some_and(|entry| is_repeat(entry, change)) {
         let reason = format!(
             "is required, because the last {LOOKBACK_VERSIONS} versions have the same value"
         );
@@ -131,9 +112,12 @@ fn undo_latest(view: &View, permissions: &Permissions, address: &Address) -> Res
         return undo.finish();
     };
     let mut draft = restore(view, permissions, retained_version(view, address, version)?)?;
-    let Address { namespace, key, environment } = address;
-    let name = shell_quoted(key.as_str());
-    let command = format!("llm-config rollback {namespace} {name} {version} --env {environment}");
-    draft.chosen.insert(key.clone(), command);
+    draft.chosen.insert(address.key.clone(), command(address, version));
     Ok(draft)
+}
+
+/// Returns the command that restores a version on purpose.
+fn command(Address { namespace, key, environment }: &Address, version: u64) -> String {
+    let name = shell_quoted(key.as_str());
+    format!("llm-config rollback {namespace} {name} {version} --env {environment}")
 }

@@ -105,7 +105,7 @@ pub(crate) async fn conflicts(session: &Session, change: &Change) {
 /// Prints the warnings about values that can break applications or expose a key, for commands that
 /// show no plan.
 pub(crate) fn risks(plan: &v1::Plan) {
-    advice(plan, &["plaintext", "provider", "schema", "type", "withdrawn"]);
+    advice(plan, &["plaintext", "provider", "repeat", "schema", "type", "withdrawn"]);
 }
 
 /// Prints the warnings that apply to every kind of write.

@@ -80,3 +80,37 @@ async fn revert_does_not_count_a_repeat_as_a_later_edit() {
     root.apply(&json!({"revert": {"revision": first}}), json!({})).await.expect(200);
     assert_eq!(root.served("production").await, json!({"k": 1}));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeat_by_another_writer_is_not_a_retry() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let pipeline = User::new(&node, "pipeline", "read write", "production").await;
+    let cases = [
+        (json!(1), "the last version that differs is 1; to restore it"),
+        (Value::Null, "the last version that differs is 7, a deletion"),
+    ];
+    for (earlier, message) in cases {
+        root.write("production", json!({"k": earlier})).await;
+        set_each(&root, &[2]).await;
+        set_each(&pipeline, &[2]).await;
+        // The author's own repeat doesn't turn the pipeline's into a retry.
+        set_each(&root, &[2, 2]).await;
+        let notice = roll_back(&root).await.expect(200)["plan"]["notices"][0].take();
+        assert_eq!(notice["topic"], "repeat");
+        assert_contains(notice["message"].as_str().unwrap(), message);
+        assert_eq!(root.served("production").await, json!({"k": 2}));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rollback_keeps_an_override_that_another_writer_repeated() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("base", json!({"k": 1})).await;
+    set_each(&root, &[2]).await;
+    set_each(&User::new(&node, "pipeline", "read write", "production").await, &[2]).await;
+    let applied = roll_back(&root).await.expect(200);
+    assert_contains(&applied["plan"]["notices"].to_string(), "no retained version differs");
+    assert_eq!(root.served("production").await, json!({"k": 2}));
+}

@@ -1,0 +1,38 @@
+//! Tests undos after a deploy that wrote every key, including those that didn't change.
+
+use llm_config_tests::Clock;
+use serde_json::Value;
+
+use super::harness::Cli;
+
+fn served(cli: &Cli, key: &str) -> Value {
+    cli.json(&format!("get n {key} -e production --resolve --reveal"))["value"].take()
+}
+
+#[test]
+fn rollback_skips_a_retry_but_not_a_later_deploy() {
+    let mut cli = Cli::offline(1);
+    let clock = Clock::of(&mut cli.cluster.nodes[0]);
+    cli.cluster.serve();
+    for key in ["retried", "redeployed"] {
+        cli.ok(&format!("set n {key} retired --string"));
+        cli.ok(&format!("set n {key} current --string"));
+    }
+
+    cli.ok("set n retried current --string");
+    cli.ok("rollback n retried").says("up to 3, are skipped as retries");
+    assert_eq!(served(&cli, "retried"), "retired");
+
+    clock.set_hours_ahead(1);
+    // The later deploy is retried too, which must not make it a retry of the earlier one.
+    for _ in 0..2 {
+        cli.ok("set n redeployed current --string");
+    }
+    for _ in 0..2 {
+        cli.ok("rollback n redeployed")
+            .says("keeps its value")
+            .says("the last version that differs is 1")
+            .says("`llm-config rollback n redeployed 1 --env base`");
+        assert_eq!(served(&cli, "redeployed"), "current");
+    }
+}
