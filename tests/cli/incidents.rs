@@ -134,12 +134,12 @@ fn pipeline_continues_once_the_conflict_is_resolved() {
 }
 
 #[test]
-fn conflict_suggests_the_exact_time_that_was_requested() {
+fn skipped_secret_suggests_the_exact_time_that_was_requested() {
     let cli = Cli::start();
     let entry = cli.json("set n z leaked --string --secret");
     let time = entry["updated_at"].as_str().unwrap();
     cli.ok("set n z rotated --string");
-    cli.fails(&format!("revert n --to {time}"), 1, &format!("--to {time}`")).says("--exclude");
+    cli.ok(&format!("revert n --to {time}")).says(&format!("--to {time}`"));
 }
 
 #[test]
@@ -173,15 +173,18 @@ fn every_undo_of_a_first_override_serves_the_earlier_value() {
 
 #[test]
 fn undo_keeps_a_rotated_secret_out() {
-    for undo in ["revert n -e production --to 2", "rollback n z -e production"] {
+    for (undo, exit_code, message) in [
+        ("revert n -e production --to 2", 0, "keeps its current secret"),
+        ("rollback n z -e production", 1, "it was rotated by"),
+    ] {
         let cli = Cli::start();
         import_50(&cli, "production", 1);
         cli.ok("set n z leaked --string --secret -e production");
         cli.ok("set n z rotated --string --secret -e production");
         import_50(&cli, "production", 2);
-        let conflict = cli.fails(undo, 1, "it was rotated by").omits("leaked");
+        let run = cli.pipe(undo, "").exits(exit_code, message).omits("leaked");
         assert_eq!(served(&cli, "z"), "rotated");
-        follow_hint(&cli, &conflict).says("earlier secret");
+        follow_hint(&cli, &run).says("earlier secret");
         assert_eq!(served(&cli, "z"), "leaked");
     }
 }

@@ -36,3 +36,27 @@ fn rollback_skips_a_retry_but_not_a_later_deploy() {
         assert_eq!(served(&cli, "redeployed"), "current");
     }
 }
+
+#[test]
+fn revert_leaves_a_secret_that_an_import_wrote_again() {
+    let cli = Cli::secured();
+    cli.add_token("ci", "--role editor");
+    let deploy = |model: &str, key: &str| {
+        cli.write(".env", format!("MODEL={model}\nOPENAI_API_KEY={key}\n"));
+        cli.ok("import n .env -e production --detect-secrets --token-file ci");
+        cli.json("get n OPENAI_API_KEY -e production")["revision"].take()
+    };
+    let revert = format!("revert n -e production --to {} --token-file ci", deploy("good", "first"));
+
+    for key in ["first", "second"] {
+        deploy("broken", key);
+        // The second run has nothing left to revert.
+        for _ in 0..2 {
+            cli.ok(&revert).says("keeps its current secret").says("written again by ci");
+            assert_eq!([served(&cli, "MODEL"), served(&cli, "OPENAI_API_KEY")], ["good", key]);
+        }
+    }
+
+    cli.ok(&format!("{revert} --force")).says("restores an earlier secret");
+    assert_eq!(served(&cli, "OPENAI_API_KEY"), "first");
+}

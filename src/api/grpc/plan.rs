@@ -110,6 +110,9 @@ fn intent_with_options(request: v1::PlanRequest, mut unused: v1::PlanOptions) ->
             *version = None;
             unused.previous = false;
         }
+        Intent::RevertTo { restore_rotated, .. } => {
+            *restore_rotated = take(&mut unused.restore_rotated);
+        }
         Intent::Revision(revision) if unused.compare_secrets => {
             intent = Intent::RevisionWithSecrets(*revision);
             unused.compare_secrets = false;
@@ -162,6 +165,7 @@ pub(super) fn intent(request: v1::PlanRequest) -> Result<Intent> {
             environment: revert.environment,
             point: point("point", revert.point.unwrap_or_default())?,
             filter: KeyFilter { keys: revert.keys, exclude: revert.exclude },
+            restore_rotated: false,
         },
         Message::Proposal(proposal) => {
             let target = target(proposal.namespace, proposal.id, proposal.environment);

@@ -170,6 +170,10 @@ struct RevertToIntent {
     /// Leaves these keys as they are.
     #[serde(default)]
     exclude: Vec<String>,
+    /// Restores the unlisted secrets that were rotated since, each as a conflict. Otherwise, they
+    /// are skipped. `force` without a fingerprint implies this.
+    #[serde(default)]
+    restore_rotated: bool,
 }
 
 /// Shows what a proposal does, or did.
@@ -322,6 +326,12 @@ impl RevertToIntent {
             }
         };
         let filter = KeyFilter { keys: self.keys, exclude: self.exclude };
-        Ok(Intent::RevertTo { namespace: self.namespace, environment: self.env, point, filter })
+        Ok(Intent::RevertTo {
+            namespace: self.namespace,
+            environment: self.env,
+            point,
+            filter,
+            restore_rotated: self.restore_rotated,
+        })
     }
 }

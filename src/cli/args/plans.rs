@@ -154,7 +154,7 @@ pub(crate) struct Revert {
     /// Leave this key as it is. Can be repeated.
     #[arg(long, value_name = "KEY")]
     pub(crate) exclude: Vec<String>,
-    /// Accept conflicts, such as overwriting later edits.
+    /// Accept conflicts, such as overwriting later edits, and restore rotated secrets.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

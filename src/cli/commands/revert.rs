@@ -35,6 +35,15 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
         }
         hints::explain_no_match(session, namespace).await;
     }
+    let mut plan = result?;
+    let mut options = v1::PlanOptions::default();
+    // Only the nodes that skip secrets have the option, so the plan tells whether to send it.
+    let skips_secrets =
+        plans::notices(&plan, "skipped").iter().any(|notice| notice.topic == "withdrawn");
+    if args.force && skips_secrets {
+        options.restore_rotated = true;
+        plan = plans::get_with(&session.client, intent.clone(), &options).await?;
+    }
     let conflicts = if args.force { Conflicts::Accept } else { Conflicts::Reject };
-    plans::run(session, result?, intent, &v1::PlanOptions::default(), conflicts, args.apply).await
+    plans::run(session, plan, intent, &options, conflicts, args.apply).await
 }

@@ -33,9 +33,16 @@ impl Service {
     pub async fn apply_plan(
         &self,
         context: &Context,
-        intent: Intent,
+        mut intent: Intent,
         options: ApplyOptions,
     ) -> Result<AppliedPlan> {
+        // With a fingerprint, `force` only accepts the conflicts of the plan that the user reviewed.
+        if let Intent::RevertTo { restore_rotated, .. } = &mut intent
+            && options.force
+            && options.fingerprint.is_none()
+        {
+            *restore_rotated = true;
+        }
         let work = async {
             let identity = self.plan_identity(context, &intent, &options).await?;
             let mut applied = self.run_plan(context, &intent, &options, &identity).await?;
@@ -154,7 +161,7 @@ impl Service {
             Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } } => {
                 json!([revision, namespace, keys, exclude])
             }
-            Intent::RevertTo { namespace, environment, point, filter } => {
+            Intent::RevertTo { namespace, environment, point, filter, .. } => {
                 let point = match point {
                     Point::Revision(at) => ("revision", at),
                     Point::Time(at) => ("time", at),

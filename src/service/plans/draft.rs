@@ -240,11 +240,11 @@ impl Service {
                     revert::revision(view, &permissions, revision, &namespace, &filter)
                 }));
             }
-            Intent::RevertTo { namespace, environment, point, filter } => {
+            Intent::RevertTo { namespace, environment, point, filter, restore_rotated } => {
                 let scope = scope(&namespace, &environment).await?;
                 let now_ms = self.now_ms();
                 return Ok(Box::new(move |view| {
-                    revert::to(view, &permissions, &scope, point, &filter, now_ms)
+                    revert::to(view, &permissions, &scope, point, &filter, restore_rotated, now_ms)
                 }));
             }
             Intent::Revision(revision) | Intent::RevisionWithSecrets(revision) => {

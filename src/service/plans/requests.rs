@@ -37,6 +37,7 @@ pub enum Intent {
         environment: String,
         point: Point,
         filter: KeyFilter,
+        restore_rotated: bool,
     },
     /// The target's key is the proposal ID.
     Proposal(Target),

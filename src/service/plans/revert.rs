@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use llm_config_domain::effects::{self, Point};
+use llm_config_domain::effects::{self, Point, WithdrawalKind, find_withdrawal};
 use llm_config_domain::restore::may_be_lost;
 use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Action, Address, Entry, Key, Need, Permissions, limits, query};
@@ -12,6 +12,7 @@ use llm_config_replica::View;
 use super::can_read;
 use super::draft::{Draft, is_same};
 use super::notices::NoticeKind::{Conflict, Skipped};
+use super::notices::{Notice, Topic, attribution};
 use super::requests::KeyFilter;
 use super::undo::{Undo, is_same_rollout, missing_history};
 use crate::error::{Result, ServiceError};
@@ -118,13 +119,15 @@ fn is_lost(view: &View, revision: u64) -> Result<bool> {
     Ok(revision >= meta.oldest_revision && may_be_lost(view, &meta, revision)?)
 }
 
-/// `scope` is any address in the namespace and environment.
+/// `scope` is any address in the namespace and environment. Without `restore_rotated`, a secret that
+/// was rotated since the point stays as it is, unless the user listed its key.
 pub(super) fn to(
     view: &View,
     permissions: &Permissions,
     scope: &Address,
     point: Point,
     filter: &KeyFilter,
+    restore_rotated: bool,
     now_ms: u64,
 ) -> Result<Draft> {
     let Address { namespace, environment, .. } = scope;
@@ -153,24 +156,70 @@ pub(super) fn to(
     let mut undo = Undo::new(view, permissions, point, format!("revert to {name}"));
     // Emptying an environment is more likely a mistyped point, unless the user listed the keys.
     let mut was_empty = filter.keys.is_empty();
+    let mut kept_secrets = Vec::new();
     for address in addresses {
         let old = undo.then.served(&address)?.entry;
         was_empty &= old.is_none();
+        let mut kept_secret = None;
         // A user who returns to a point rarely knows which keys were rotated since.
-        if filter.keys.is_empty() && old.is_some_and(|old| old.is_secret()) {
+        if let Some(old) = old.filter(|old| old.is_secret())
+            && filter.keys.is_empty()
+        {
             undo.choose(&address);
+            if !restore_rotated {
+                kept_secret = rotation_notice(view, permissions, &undo, &address, &old)?;
+            }
         }
-        return_to_point(&mut undo, &address)?;
+        return_to_point(&mut undo, &address, kept_secret.is_some())?;
+        kept_secrets.extend(kept_secret);
     }
     if was_empty && !undo.draft.txn.success.is_empty() {
         let message = format!("{environment} was empty at {name}, so entries are deleted");
         undo.draft.notices.push(Conflict.overall(message));
     }
-    undo.finish()
+    // These notices must not fail a revert that has nothing else to do, such as a repeated one.
+    let mut draft = undo.finish()?;
+    draft.notices.extend(kept_secrets);
+    Ok(draft)
 }
 
-/// Restores one key's value, and aborts the environment's rollout if it started after the point.
-fn return_to_point(undo: &mut Undo<'_>, address: &Address) -> Result<()> {
+/// Returns a notice if `address` serves a secret that has replaced `old`. An import by a caller
+/// without `reveal` replaces every secret, and no one can tell that from the revocation of a key.
+fn rotation_notice(
+    view: &View,
+    permissions: &Permissions,
+    undo: &Undo<'_>,
+    address: &Address,
+    old: &Entry,
+) -> Result<Option<Notice>> {
+    // Skipping a deleted secret would leave applications without a key.
+    let is_served = undo.now.served(address)?.entry.is_some_and(|entry| entry.is_secret());
+    if !is_served || old.is_erased {
+        return Ok(None);
+    }
+    let is_old = |entry: Option<&Entry>| entry.is_some_and(|entry| entry.value == old.value);
+    let withdrawal = find_withdrawal(view, address, Point::NOW, is_old)?;
+    let Some(rotation) = withdrawal.filter(|found| found.kind == WithdrawalKind::Rotation) else {
+        return Ok(None);
+    };
+    let notice = |details: &str| {
+        let message = format!(
+            "keeps its current secret, because the earlier one may have been revoked{details}; to restore it, run `{}`",
+            undo.command(address)
+        );
+        Skipped.at(address, message).about(Topic::Withdrawn)
+    };
+    let by = &rotation.by;
+    if !can_read(permissions, &by.address) {
+        return Ok(Some(notice("")));
+    }
+    let details = format!(": it was written again {}", attribution(by));
+    Ok(Some(notice(&details).describing(by.address.environment)))
+}
+
+/// Restores one key's value, unless `keeps_value` is set, and aborts the environment's rollout if it
+/// started after the point.
+fn return_to_point(undo: &mut Undo<'_>, address: &Address, keeps_value: bool) -> Result<()> {
     let then = undo.then.served(address)?;
     let now = undo.now.served(address)?;
     if then == now {
@@ -178,7 +227,9 @@ fn return_to_point(undo: &mut Undo<'_>, address: &Address) -> Result<()> {
     }
     let reads = [&then.entry, &then.rollout, &now.entry, &now.rollout].into_iter().flatten();
     undo.draft.reads.extend(reads.map(|entry| Need::at(Action::Read, &entry.address)));
-    undo.serve_again(address)?;
+    if !keeps_value {
+        undo.serve_again(address)?;
+    }
 
     let current = now.rollout.as_deref();
     if let Some(started) = current

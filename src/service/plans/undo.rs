@@ -109,6 +109,11 @@ impl<'v> Undo<'v> {
 
     /// Records that the plan, and not the user, chose to restore this key.
     pub(super) fn choose(&mut self, address: &Address) {
+        self.draft.chosen.insert(address.key.clone(), self.command(address));
+    }
+
+    /// Returns the command that restores one key on purpose.
+    pub(super) fn command(&self, address: &Address) -> String {
         let Address { namespace, key, environment } = address;
         let point = match self.point {
             Point::Revision(revision) => revision.to_string(),
@@ -118,9 +123,7 @@ impl<'v> Undo<'v> {
             }
         };
         let name = shell_quoted(key.as_str());
-        let command =
-            format!("llm-config revert {namespace} {name} --env {environment} --to {point}");
-        self.draft.chosen.insert(key.clone(), command);
+        format!("llm-config revert {namespace} {name} --env {environment} --to {point}")
     }
 
     pub(super) fn writes(&self, address: &Address) -> bool {

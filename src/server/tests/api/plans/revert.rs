@@ -112,3 +112,69 @@ async fn revert_selects_keys_with_their_rollouts() {
         root.post("plan", with(json!({"exclude": ["typo"]}))).await.problem(404, "NOT_FOUND");
     }
 }
+
+/// Stores the secret `key` in `env`, and returns a revert to that state after a deploy that rotates it.
+async fn rotate_and_break(root: &User<'_>, env: &str) -> Value {
+    root.put("key", env, secret("first")).await.expect(201);
+    let point = root.write("production", json!({"model": "good"})).await;
+    root.put("key", env, secret("second")).await.expect(200);
+    root.write("production", json!({"model": "broken"})).await;
+    revert_to(&point)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revert_to_a_point_skips_a_rotated_secret() {
+    for env in ["production", "base"] {
+        let node = finalized().await;
+        let root = admin(&node);
+        let intent = rotate_and_break(&root, env).await;
+        let plan = root.plan(&intent).await;
+        assert_eq!(
+            [notices(&plan, "skipped"), notices(&plan, "conflict")],
+            [json!(["key"]), json!([])]
+        );
+
+        // Accepting the conflicts of a reviewed plan must not restore what that plan skipped.
+        let reviewed = json!({"force": true, "fingerprint": plan["fingerprint"]});
+        root.apply(&intent, reviewed).await.expect(200);
+        assert_eq!(root.served("production").await, json!({"key": "second", "model": "good"}));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_force_restores_a_rotated_secret() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let intent = rotate_and_break(&root, "production").await;
+    let mut restoring = intent.clone();
+    restoring["revert_to"]["restore_rotated"] = true.into();
+    assert_contains(detail(&root.apply(&restoring, json!({})).await.expect(409)), "it was rotated");
+
+    root.apply(&intent, json!({"force": true})).await.expect(200);
+    assert_eq!(root.served("production").await, json!({"key": "first", "model": "good"}));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_secret_is_restored_unless_it_was_rotated() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.put("kept", "production", secret("valid")).await.expect(201);
+    let intent = rotate_and_break(&root, "production").await;
+    root.write("production", json!({"key": null, "kept": null})).await;
+    let plan = root.plan(&intent).await;
+    assert_eq!(
+        [notices(&plan, "conflict"), notices(&plan, "warning")],
+        [json!(["key"]), json!(["kept"])]
+    );
+    root.apply(&intent, json!({})).await.expect(409);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposed_revert_tells_reviewers_about_a_skipped_secret() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let intent = rotate_and_break(&root, "production").await;
+    let id = root.propose(&intent).await;
+    let review = root.plan(&json!({"proposal": {"namespace": "*", "id": id}})).await;
+    assert_eq!(notices(&review, "skipped"), json!(["key"]));
+}
