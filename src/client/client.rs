@@ -15,7 +15,7 @@ use crate::error::{Error, Rejection};
 use crate::headers;
 use crate::link::Link;
 use crate::newer_calls::newer_calls;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Picked};
 use crate::options::Options;
 use crate::retry::{Failure, backoff, classify};
 use crate::services::search;
@@ -53,6 +53,8 @@ pub struct Client {
     headers: Arc<[(&'static str, AsciiMetadataValue)]>,
     bypass: Option<Arc<str>>,
     cache_fallback: Option<Arc<CacheFallback>>,
+    /// Set by [`Client::sticky`]. Contains the node that responded last.
+    sticky_node: Option<Arc<Mutex<Option<Arc<str>>>>>,
 }
 
 #[derive(Debug)]
@@ -215,6 +217,7 @@ impl Client {
             headers: Arc::default(),
             bypass: None,
             cache_fallback: None,
+            sticky_node: None,
         })
     }
 
@@ -266,6 +269,26 @@ impl Client {
     pub fn prefer_linearizable(&self, warn: fn()) -> Self {
         let fallback = CacheFallback::new(self.shared.options.timeout, warn);
         Self { cache_fallback: Some(Arc::new(fallback)), ..self.clone() }
+    }
+
+    /// Returns a clone of this client that sends all calls to one node, until that node fails or
+    /// doesn't implement a call. During an upgrade, the node that computed a plan must also apply it,
+    /// because the leader's release may compute another plan, or none.
+    #[doc(hidden)] // for the CLI
+    #[must_use]
+    pub fn sticky(&self) -> Self {
+        Self { sticky_node: Some(Arc::default()), ..self.clone() }
+    }
+
+    fn pick_sticky_node(&self) -> Option<Picked> {
+        let address = self.sticky_node.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        self.nodes().pick_at(address.as_deref()?)
+    }
+
+    fn stick_to(&self, address: Option<&Arc<str>>) {
+        if let Some(sticky_node) = &self.sticky_node {
+            *sticky_node.lock().unwrap_or_else(PoisonError::into_inner) = address.cloned();
+        }
     }
 
     /// Returns whether at least one node responds, and no responding node has a leader.
@@ -520,12 +543,12 @@ impl Client {
             let mut node_error = None;
             let mut rejecting_nodes = 0;
             let mut failed_connections = 0;
-            let mut overloaded = Vec::new();
+            let mut avoided = Vec::new();
             loop {
                 let started_at = Instant::now();
                 let token = self.credential();
                 let result = self
-                    .attempt(effect, next(), &attempt, deadline, token.as_ref(), &mut overloaded)
+                    .attempt(effect, next(), &attempt, deadline, token.as_ref(), &mut avoided)
                     .await;
                 let failure = match result {
                     Ok(response) => return Ok(response),
@@ -550,11 +573,14 @@ impl Client {
                 let mut wait = failure.wait();
                 if failure.is_node_overload() {
                     // The requested delay only applies to that node.
-                    if self.nodes().pick_other(&overloaded).is_some() {
+                    if self.nodes().pick_other(&avoided).is_some() {
                         wait = Duration::ZERO;
                     } else {
-                        overloaded.clear();
+                        avoided.clear();
                     }
+                }
+                if self.can_skip_old_node(&failure) && self.nodes().pick_other(&avoided).is_some() {
+                    continue;
                 }
                 if let Failure::Rejected(rejection) = failure {
                     let is_node_specific = rejection.is_node_specific() && !self.once;
@@ -594,7 +620,14 @@ impl Client {
         attempts.instrument(span).await
     }
 
-    /// Makes a single attempt against a single node. `overloaded` collects the nodes to avoid.
+    /// Returns whether a node doesn't implement a call, and this client should look for one that does.
+    fn can_skip_old_node(&self, failure: &Failure) -> bool {
+        self.sticky_node.is_some()
+            && matches!(failure, Failure::Rejected(rejection) if rejection.code == "UNIMPLEMENTED")
+    }
+
+    /// Makes a single attempt against a single node. `avoided` collects the nodes that are overloaded
+    /// or too old for the call.
     async fn attempt<Req, Resp, F, Fut>(
         &self,
         effect: &Effect,
@@ -602,7 +635,7 @@ impl Client {
         attempt: &F,
         deadline: Instant,
         credential: Option<&Credential>,
-        overloaded: &mut Vec<Arc<str>>,
+        avoided: &mut Vec<Arc<str>>,
     ) -> Result<Response<Resp>, Failure>
     where
         F: Fn(Link, Request<Req>) -> Fut,
@@ -611,7 +644,8 @@ impl Client {
         let nodes = &self.shared.nodes;
         let to_leader =
             !matches!(effect, Effect::Read | Effect::Stream) && self.shared.options.follow_leader;
-        let other = if overloaded.is_empty() { None } else { nodes.pick_other(overloaded) };
+        let other =
+            if avoided.is_empty() { self.pick_sticky_node() } else { nodes.pick_other(avoided) };
         let Some(node) = other.or_else(|| nodes.pick(to_leader)) else {
             return Err(Failure::Unreachable("no endpoints available".to_owned()));
         };
@@ -637,6 +671,7 @@ impl Client {
         let failure = match result {
             Some(Ok(mut response)) => {
                 nodes.mark_healthy(&node.address);
+                self.stick_to(Some(&node.address));
                 if matches!(effect, Effect::Stream) {
                     let address = Arc::clone(&node.address);
                     response.extensions_mut().insert(Upstream { address, link });
@@ -696,8 +731,11 @@ impl Client {
         if !matches!(failure, Failure::Rejected(_)) && !failure.is_overload() {
             self.mark_members_outdated();
         }
-        if failure.is_node_overload() {
-            overloaded.push(Arc::clone(&node.address));
+        if !matches!(failure, Failure::Rejected(_)) {
+            self.stick_to(None);
+        }
+        if failure.is_node_overload() || self.can_skip_old_node(&failure) {
+            avoided.push(Arc::clone(&node.address));
         }
         Err(failure.at(&node.address))
     }

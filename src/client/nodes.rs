@@ -145,6 +145,12 @@ impl Nodes {
         state.nodes.iter_mut().enumerate().min_by_key(rank).map(|(_, node)| node.pick())
     }
 
+    /// Picks the node at `address`, unless it is unknown or has just failed.
+    pub(crate) fn pick_at(&self, address: &str) -> Option<Picked> {
+        let now = Instant::now();
+        self.lock().node(address).filter(|node| !node.suspect(now)).map(Node::pick)
+    }
+
     /// Picks a random healthy node that isn't in `excluded`.
     pub(crate) fn pick_other(&self, excluded: &[Arc<str>]) -> Option<Picked> {
         let now = Instant::now();

@@ -278,3 +278,20 @@ fn older_server_never_ignores_an_option() {
     run_all(&cli, &[PROMOTE, "import n .env --detect-secrets --propose why"]);
     assert_eq!(served(&cli, "k"), 1);
 }
+
+#[test]
+fn plan_is_applied_by_an_upgraded_follower_of_an_old_leader() {
+    // The node advertises the proxy as the leader, and its own address serves as the follower.
+    let (mut cli, _) = proxy::start("WithOptions", |_, _| Fault::Unimplemented);
+    cli.endpoints = format!("{},{}", cli.endpoints, cli.cluster.nodes[0].ports.grpc);
+    cli.ok("set n k 0");
+    // Each command starts at a random endpoint.
+    for value in 1..=10 {
+        cli.ok(&format!("set n k {value}"));
+        cli.ok("rollback n k").omits("can't check");
+        assert_eq!(served(&cli, "k"), 0);
+    }
+    run_all(&cli, &["set n a 1 -e staging", "set n b 1 -e staging"]);
+    cli.ok(&format!("{PROMOTE} --exclude b"));
+    assert_eq!(served(&cli, "a"), 1);
+}

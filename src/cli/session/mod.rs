@@ -78,6 +78,9 @@ impl Session {
         if let Some(reason) = command.bypass_reason() {
             client = client.bypass(reason);
         }
+        if matches!(command, Command::Promote(_) | Command::Revert(_) | Command::Rollback(_)) {
+            client = client.sticky();
+        }
         let output = Output::new(&global);
         Ok(Self { global, options, client, output })
     }
