@@ -80,6 +80,11 @@ fn is_ambiguously_named_credential(key: &str, text: &str) -> bool {
     }
 }
 
+/// Returns true if a string counts as a credential only because of an ambiguous name.
+pub(crate) fn is_guessed_credential(key: &str, text: &str) -> bool {
+    is_ambiguously_named_credential(key, text) && !is_credential(key, text)
+}
+
 /// Returns true for `user:password` or a token, as opposed to a method's name or an address.
 fn is_login(text: &str) -> bool {
     if let Some((user, password)) = text.split_once(':') {

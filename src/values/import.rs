@@ -3,7 +3,7 @@
 //! The service applies them to imports from the console and the plan API. The CLI applies them
 //! itself, because it also imports into older servers, and in several transactions.
 
-use crate::credentials::visit_credentials;
+use crate::credentials::{is_guessed_credential, visit_credentials};
 use crate::json::{MASK, Tree, same_text};
 
 /// Returns whether `json` is an empty or whitespace-only string, which usually comes from an unset
@@ -37,6 +37,21 @@ pub fn detect(key: &str, json: &str) -> Detected {
     } else {
         Detected::Unsupported(paths)
     }
+}
+
+/// The warning about a value for which [`stays_plaintext`] is true. It follows the key.
+pub const STAYS_PLAINTEXT: &str = "might be a credential, but is unchanged, so it stays in plaintext; \
+    if it is one, store it as a secret and rotate it";
+
+/// Returns whether detection leaves a value alone, although it might be a credential. `stored` is
+/// the environment's own plaintext value.
+///
+/// A name such as `EXPERIMENT_SALT` can also belong to a setting. If an unchanged file encrypted it,
+/// running applications without `reveal` would suddenly read a mask.
+#[must_use]
+pub fn stays_plaintext(key: &str, json: &str, stored: &str) -> bool {
+    let text = serde_json::from_str::<String>(json);
+    text.is_ok_and(|text| is_guessed_credential(key, &text)) && same_text(stored, json)
 }
 
 /// What the environment has for a key before the import.

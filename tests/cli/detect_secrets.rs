@@ -114,3 +114,25 @@ fn offers_to_encrypt_a_typed_credential() {
         );
     }
 }
+
+#[test]
+fn unchanged_value_with_an_ambiguous_name_only_gets_a_warning() {
+    let cli = Cli::start();
+    // The last value is a credential under any name.
+    let file =
+        "EXPERIMENT_SALT=checkout-v2\nUSE_AUTH=oidc:google\nB_SALT=sk-0123456789abcdef0123\n";
+    cli.write(".env", file);
+    cli.ok("import n .env");
+    for options in ["--dry-run", "--replace --yes", "--propose sync"] {
+        cli.ok(&format!("import n .env --detect-secrets {options}"))
+            .says("warning: EXPERIMENT_SALT might be a credential")
+            .says("warning: USE_AUTH might be a credential")
+            .omits("hint: --detect-secrets");
+    }
+    let values = cli.json("resolve n")["values"].take();
+    let expected =
+        [("EXPERIMENT_SALT", "checkout-v2"), ("USE_AUTH", "oidc:google"), ("B_SALT", "********")];
+    for (key, value) in expected {
+        assert_eq!(values[key], value);
+    }
+}

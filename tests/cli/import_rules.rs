@@ -29,6 +29,10 @@ const CASES: &str = r#"
     base secret                | K       | "old"            | admin  | secret
                                | API_KEY | "new"            | editor | secret
     production                 | API_KEY | "old"            | editor | secret
+    production salt            | A_SALT  | "checkout-v2"    | editor | skipped
+    production salt            | A_SALT  | "checkout-v3"    | editor | secret
+    base salt                  | A_SALT  | "checkout-v2"    | editor | secret
+                               | A_SALT  | "checkout-v2"    | editor | secret
                                | K       | {"api_key":"x"}  | admin  | rejected: encrypt
     production secret          | K       | 1                | admin  | rejected: string
 "#;
@@ -59,7 +63,8 @@ impl Import<'_> {
             let reply = if write == "deleted" {
                 self.request(TOKEN, "DELETE", &format!("{path}?env=production"), None)
             } else {
-                let body = json!({"value": "old", "env": write.split(' ').next(), "secret": write.ends_with("secret")});
+                let value = if write.ends_with("salt") { "checkout-v2" } else { "old" };
+                let body = json!({"value": value, "env": write.split(' ').next(), "secret": write.ends_with("secret")});
                 self.request(TOKEN, "PUT", &path, Some(&body.to_string()))
             };
             assert!(reply.status < 300, "{}", reply.body);

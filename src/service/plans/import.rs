@@ -43,6 +43,13 @@ impl Service {
                 }
                 let has_same_details = stored_details == Some(&set.details);
                 let key = set.address.key.as_str();
+                let mut rules = rules;
+                if rules.detect_secrets && choice.is_none() && stays_plaintext(set, stored.as_ref())
+                {
+                    rules.detect_secrets = false;
+                    let notice = NoticeKind::Warning.at(&set.address, import::STAYS_PLAINTEXT);
+                    draft.notices.push(notice.about(Topic::Credential));
+                }
                 let decision = decide(view, set, choice, stored.as_ref(), replaces_secret, rules)?;
                 let is_unchanged = match decision {
                     Decision::RejectMask => {
@@ -78,6 +85,13 @@ impl Service {
         draft.needs = advisory::needs(&Operation::Txn(draft.txn.clone()));
         Ok(())
     }
+}
+
+fn stays_plaintext(set: &Set, stored: Option<&Entry>) -> bool {
+    let Some((json, stored)) = set.value.json().zip(stored.and_then(plaintext)) else {
+        return false;
+    };
+    import::stays_plaintext(set.address.key.as_str(), json.as_str(), stored)
 }
 
 /// `choice` is the set's `secret` flag, which takes precedence over detection.

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use anyhow::ensure;
 use llm_config_values::credentials::{VARIABLE, credential_paths, visit_credentials};
-use llm_config_values::import::{Detected, detect};
+use llm_config_values::import::{Detected, STAYS_PLAINTEXT, detect, stays_plaintext};
 use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
@@ -14,6 +14,27 @@ use crate::args::{FileFormat, Import};
 use crate::commands::export::Snapshot;
 use crate::formats::document::Entries;
 use crate::output::{self, confirm};
+
+/// Removes and returns the entries that `--detect-secrets` leaves in plaintext, and warns about them.
+pub(super) fn take_unchanged_guesses(
+    entries: &mut Entries,
+    own: &Snapshot,
+    import: &Import,
+) -> Entries {
+    if import.detect_secrets != Some(true) || import.secret {
+        return Entries::new();
+    }
+    let is_unchanged_guess = |(key, value): &mut (String, Box<RawValue>)| {
+        let stored = own.entries.get(key).filter(|entry| !entry.secret);
+        let stored = stored.and_then(|entry| str::from_utf8(&entry.value).ok());
+        stored.is_some_and(|stored| stays_plaintext(key, value.get(), stored))
+    };
+    let guesses = Entries::from_iter(entries.extract_if(.., is_unchanged_guess));
+    for (key, _) in &guesses {
+        say!("warning: {} {STAYS_PLAINTEXT}", output::name(key));
+    }
+    guesses
+}
 
 /// Returns the keys to store as secrets. Without `--detect-secrets`, asks a terminal user first.
 pub(super) fn encrypt(
@@ -109,7 +130,11 @@ fn move_to_variables(entries: &mut Entries, served: &Snapshot) -> anyhow::Result
 }
 
 /// Lists the new secrets, and warns about the plaintext credentials that an import leaves behind.
-pub(super) fn report_secrets(entries: &Entries, secrets: &BTreeSet<String>, before: &Snapshot) {
+pub(super) fn report_secrets(
+    entries: &[(String, Box<RawValue>)],
+    secrets: &BTreeSet<String>,
+    before: &Snapshot,
+) {
     if secrets.is_empty() {
         return;
     }
@@ -131,7 +156,11 @@ pub(super) fn report_secrets(entries: &Entries, secrets: &BTreeSet<String>, befo
     }
 }
 
-pub(super) fn warn_about_plaintext(import: &Import, entries: &Entries, secrets: &HashSet<String>) {
+pub(super) fn warn_about_plaintext(
+    import: &Import,
+    entries: &[(String, Box<RawValue>)],
+    secrets: &HashSet<String>,
+) {
     let is_credential = |(key, value): &&(String, Box<RawValue>)| {
         // The LiteLLM reader has already warned about nested credentials.
         (value.get().starts_with('"') || import.format != Some(FileFormat::Litellm))

@@ -85,6 +85,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     let namespace = &import.namespace();
     let environment = &session.global.environment_name();
     let before = snapshot(&session.client, namespace, environment).await?;
+    let guesses = credentials::take_unchanged_guesses(&mut entries, &before, import);
     let mut detected = if import.format == Some(FileFormat::Litellm) {
         // The names of a model's secrets must also match those that the environment inherits.
         let served = with_inherited(&session.client, namespace, environment, &before).await?;
@@ -92,6 +93,9 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     } else {
         credentials::encrypt(&mut entries, &before, import)?
     };
+    // The file still has these keys, so `--replace` must not delete them.
+    let checked_count = entries.len();
+    entries.extend(guesses);
     let implied = &secrets::implied(session, &entries, &before, import).await?;
     if import.detect_secrets == Some(true) {
         detected.extend(implied.keys().cloned());
@@ -100,7 +104,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         warnings.remove(litellm::PLAINTEXT_CREDENTIAL);
     }
     warnings.print(import.file());
-    credentials::report_secrets(&entries, &detected, &before);
+    credentials::report_secrets(&entries[..checked_count], &detected, &before);
     let destination = Destination {
         namespace,
         environment,
@@ -141,7 +145,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     };
     let result = apply(session, &entries, before, destination, options, &mut progress).await;
     if !import.secret && (result.is_ok() || !progress.keys.is_empty()) {
-        credentials::warn_about_plaintext(import, &entries, &progress.secrets);
+        credentials::warn_about_plaintext(import, &entries[..checked_count], &progress.secrets);
     }
     result?;
     Box::pin(clients::wait_for_parts(session, &progress.parts, &import.wait)).await
