@@ -140,7 +140,9 @@ features! {
     /// A policy makes a name a check only in its own namespaces, and a check can be forgotten.
     ScopedChecks,
     /// A version can have an attachment, in which a proposal keeps its author's notices.
-    Attachments;
+    Attachments,
+    /// A rollout can be paused for a client's prediction, and then resumes without a user.
+    RolloutHolds;
 }
 
 impl Feature {

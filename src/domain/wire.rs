@@ -86,7 +86,7 @@ impl command::Command {
                     TxnOp::Delete(_) | TxnOp::Get(_) => COMMAND_FORMAT_OLDEST,
                 });
                 let transition =
-                    txn.transition.as_ref().map(|_| Feature::RolloutLifecycles.format());
+                    txn.transition.as_ref().map(|transition| transition.feature().format());
                 let step = txn.step.map(|_| Feature::Proposals.format());
                 formats.chain(transition).chain(step).max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
@@ -368,21 +368,26 @@ pub(crate) struct Txn {
     transition: u32,
     #[prost(string, tag = "6")]
     pause_reason: String,
+    #[prost(string, tag = "7")]
+    held_by: String,
 }
 
 impl From<&command::Txn> for Txn {
     fn from(txn: &command::Txn) -> Self {
         let compare = txn.compare.iter().map(|c| Versioned::new(&c.address, c.version));
-        let (transition, pause_reason) = match &txn.transition {
-            None => (0, ""),
-            Some(Transition::Start) => (1, ""),
-            Some(Transition::Pause(reason)) => (2, reason.as_str()),
-            Some(Transition::Resume) => (3, ""),
-            Some(Transition::Abort) => (4, ""),
+        let (transition, pause_reason, held_by) = match &txn.transition {
+            None => (0, "", ""),
+            Some(Transition::Start) => (1, "", ""),
+            Some(Transition::Pause(reason)) => (2, reason.as_str(), ""),
+            Some(Transition::Resume) => (3, "", ""),
+            Some(Transition::Abort) => (4, "", ""),
+            Some(Transition::Hold { reason, client }) => (5, reason.as_str(), client.as_str()),
+            Some(Transition::Release) => (6, "", ""),
         };
         Self {
             transition,
             pause_reason: pause_reason.to_owned(),
+            held_by: held_by.to_owned(),
             compare: compare.collect(),
             success: txn.success.iter().map(Op::from).collect(),
             failure: txn.failure.iter().map(Op::from).collect(),
@@ -405,6 +410,8 @@ impl TryFrom<Txn> for command::Txn {
                 2 => Some(Transition::Pause(txn.pause_reason)),
                 3 => Some(Transition::Resume),
                 4 => Some(Transition::Abort),
+                5 => Some(Transition::Hold { reason: txn.pause_reason, client: txn.held_by }),
+                6 => Some(Transition::Release),
                 other => {
                     let reason = format!("unknown rollout transition {other}");
                     return Err(DecodeError::Malformed(reason));

@@ -187,7 +187,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     /// in the server when the request arrives.
     fn check_schema(&self, address: &Address) -> QueryResult<()> {
         // Fast path: this runs on every write, and most stores have no schemas.
-        if self.meta.schemas == 0 || self.lifecycles.is_pause() {
+        if self.meta.schemas == 0 || self.lifecycles.keeps_value() {
             return Ok(());
         }
         let Address { namespace, key, .. } = address;

@@ -17,6 +17,7 @@ use prost::Message;
 use crate::approvals::Review;
 use crate::command::{Txn, TxnOp};
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::limits;
 use crate::names::{Address, InvalidArgument, Key, check_line};
 use crate::query::{self, QueryResult};
@@ -53,6 +54,9 @@ pub struct Lifecycle {
     /// The approval or bypass that started the rollout. The history may not reach back that far.
     #[prost(message, optional, boxed, tag = "7")]
     pub review: Option<Box<Review>>,
+    /// If the pause is a [hold](Transition::Hold), the ID of the client that it waits for.
+    #[prost(string, optional, tag = "8")]
+    pub held_by: Option<String>,
 }
 
 /// Checks the users that a rollout names.
@@ -76,14 +80,41 @@ pub enum Transition {
     Pause(String),
     /// Resumes a rollout on top of the current stable value.
     Resume,
+    /// Pauses a rollout until a client withdraws its prediction that the candidate will fail.
+    Hold {
+        /// The reason for the pause.
+        reason: String,
+        /// The client's ID.
+        client: String,
+    },
+    /// Ends a hold. Unlike [`Self::Resume`], this accepts no restore and no change to the stable
+    /// value, so those still pause the rollout.
+    Release,
     /// Aborts a rollout. Requires the `abort` permission instead of `delete`.
     Abort,
 }
 
 impl Transition {
+    /// Returns whether the transition leaves the value unchanged. It must then also succeed if that
+    /// value is no longer valid.
+    pub fn keeps_value(&self) -> bool {
+        matches!(self, Self::Pause(_) | Self::Hold { .. } | Self::Release)
+    }
+
+    pub(crate) fn feature(&self) -> Feature {
+        match self {
+            Self::Hold { .. } | Self::Release => Feature::RolloutHolds,
+            Self::Start | Self::Pause(_) | Self::Resume | Self::Abort => Feature::RolloutLifecycles,
+        }
+    }
+
     pub(crate) fn validate(&self, txn: &Txn) -> Result<(), InvalidArgument> {
-        if let Self::Pause(reason) = self {
+        if let Self::Pause(reason) | Self::Hold { reason, .. } = self {
             check_line("reason", reason, limits::PAUSE_REASON_BYTES_MAX)?;
+        }
+        if matches!(self, Self::Hold { client, .. } if client.len() > limits::PAUSE_REASON_BYTES_MAX)
+        {
+            return Err(InvalidArgument::new("client", "is too long"));
         }
         let is_valid = match txn.success.as_slice() {
             [TxnOp::Delete(delete)] => *self == Self::Abort && subject(&delete.address).is_some(),

@@ -60,9 +60,9 @@ impl<'c> Lifecycles<'c> {
         if let Operation::Txn(txn) = self.operation { txn.transition.as_ref() } else { None }
     }
 
-    /// Returns whether the command pauses a rollout, which leaves the value unchanged.
-    pub(crate) fn is_pause(&self) -> bool {
-        matches!(self.transition(), Some(Transition::Pause(_)))
+    /// See [`Transition::keeps_value`].
+    pub(crate) fn keeps_value(&self) -> bool {
+        self.transition().is_some_and(Transition::keeps_value)
     }
 
     /// Finds the promotions among a transaction's operations. A promotion deletes a rollout and
@@ -154,6 +154,7 @@ impl<'c> Lifecycles<'c> {
             promoted_version: 0,
             users: users.to_vec(),
             review: if self.keeps_reviews { review.cloned().map(Box::new) } else { None },
+            held_by: None,
         }))
     }
 
@@ -161,9 +162,14 @@ impl<'c> Lifecycles<'c> {
     /// pause skips the schema check, so it must not change the value.
     fn check_transition(&self, entry: Option<&Entry>, value: Option<&Value>) -> QueryResult<()> {
         let entry = entry.filter(|entry| rollout(entry).is_some());
+        let keeps_value = entry.is_some_and(|entry| entry.value.as_ref() == value);
+        let lifecycle = entry.and_then(|entry| entry.rollout.as_deref());
+        let is_held = lifecycle.is_some_and(|lifecycle| lifecycle.held_by.is_some());
         let applies = match self.transition() {
             None | Some(Transition::Start) => true,
-            Some(Transition::Pause(_)) => entry.is_some_and(|entry| entry.value.as_ref() == value),
+            Some(Transition::Pause(_) | Transition::Hold { .. }) => keeps_value,
+            // Only a user can end any other pause.
+            Some(Transition::Release) => keeps_value && is_held,
             Some(Transition::Resume | Transition::Abort) => entry.is_some(),
         };
         if applies { Ok(()) } else { Err(Rejection::NotFound.into()) }
@@ -171,9 +177,15 @@ impl<'c> Lifecycles<'c> {
 
     fn continued(&self, current: Lifecycle, revision: u64) -> Lifecycle {
         match self.transition() {
-            Some(Transition::Pause(reason)) => Lifecycle { paused: reason.clone(), ..current },
+            Some(Transition::Pause(reason)) => {
+                Lifecycle { paused: reason.clone(), held_by: None, ..current }
+            }
+            Some(Transition::Hold { reason, client }) => {
+                Lifecycle { paused: reason.clone(), held_by: Some(client.clone()), ..current }
+            }
+            Some(Transition::Release) => unpaused(current),
             Some(Transition::Resume) => {
-                Lifecycle { paused: String::new(), resumed_revision: revision, ..current }
+                Lifecycle { resumed_revision: revision, ..unpaused(current) }
             }
             _ => current,
         }
@@ -239,5 +251,9 @@ fn is_first_step(rollout: &Rollout<'_>) -> bool {
 }
 
 fn ended_lifecycle(current: &Lifecycle) -> Lifecycle {
-    Lifecycle { paused: String::new(), users: Vec::new(), review: None, ..current.clone() }
+    Lifecycle { users: Vec::new(), review: None, ..unpaused(current.clone()) }
+}
+
+fn unpaused(current: Lifecycle) -> Lifecycle {
+    Lifecycle { paused: String::new(), held_by: None, ..current }
 }

@@ -260,6 +260,9 @@ impl Record for Version {
             Self { rollout: Some(lifecycle), .. } if lifecycle.review.is_some() => {
                 Feature::RolloutReviews.format()
             }
+            Self { rollout: Some(lifecycle), .. } if lifecycle.held_by.is_some() => {
+                Feature::RolloutHolds.format()
+            }
             _ if self.origin() != ValueOrigin::Edit => Feature::ValueOrigins.format(),
             Self { is_erased: true, .. } => Feature::Erasure.format(),
             Self { review: Some(_), .. } => Feature::Reviews.format(),

@@ -102,8 +102,8 @@ impl Service {
 
     async fn validate_plan(&self, context: &Context, prepared: &Prepared) -> Result<()> {
         let Prepared { plan, draft, failure, .. } = prepared;
-        // A pause keeps the value, and must also succeed if that value is no longer valid.
-        if draft.earlier.is_none() && !matches!(draft.txn.transition, Some(Transition::Pause(_))) {
+        let keeps_value = draft.txn.transition.as_ref().is_some_and(Transition::keeps_value);
+        if draft.earlier.is_none() && !keeps_value {
             // Validating references and rollouts would wait for a leader.
             if !self.replica().status().has_quorum {
                 return Err(failure.clone().unwrap_or(ServiceError::NoLeader));

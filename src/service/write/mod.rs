@@ -115,8 +115,7 @@ impl Service {
         request: Option<RequestId>,
         events: &[AuditKind],
     ) -> Result<Option<Entry>> {
-        // A pause keeps the value, and must also succeed if that value is no longer valid.
-        let is_pause = matches!(txn.transition, Some(Transition::Pause(_)));
+        let keeps_value = txn.transition.as_ref().is_some_and(Transition::keeps_value);
         let operation = &Operation::Txn(txn);
         let is_secret = Vec::from_iter(sets(operation).iter().map(|set| set.value.is_secret()));
         let build = || async {
@@ -124,7 +123,7 @@ impl Service {
             let command = self.command(context, sealed, None)?;
             let command = Command { request: request.clone(), ..command };
             self.authorize(context, &command.needs()).await?;
-            let check = if is_pause {
+            let check = if keeps_value {
                 SchemaCheck::default()
             } else {
                 self.check_values(context, operation).await?

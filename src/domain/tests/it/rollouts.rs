@@ -198,6 +198,46 @@ fn pause_lasts_until_resume() {
     assert_eq!((store.lifecycle().id, store.pause_reason()), (1, None));
 }
 
+fn hold() -> Operation {
+    let hold = Transition::Hold { reason: "predicted".into(), client: "c1".into() };
+    transition(hold, TxnOp::Set(step(10)))
+}
+
+fn release() -> Operation {
+    transition(Transition::Release, TxnOp::Set(step(10)))
+}
+
+#[test]
+fn release_ends_only_a_hold() {
+    let mut store = Store::new(Feature::RolloutHolds.format());
+    store.set(step(10));
+    store.run(hold());
+    assert_eq!(store.pause_reason().as_deref(), Some("predicted"));
+    store.run(release());
+    assert_eq!((store.lifecycle().held_by, store.pause_reason()), (None, None));
+
+    store.run(hold());
+    store.run(pause("freeze", step(10)));
+    assert_eq!(store.try_run(release()), Err(Rejection::NotFound));
+}
+
+#[test]
+fn release_does_not_accept_a_new_stable_value() {
+    let mut store = Store::new(Feature::RolloutHolds.format());
+    store.set(step(10));
+    store.run(hold());
+    store.set(set(STABLE, "\"hotfix\""));
+    store.run(release());
+    assert_eq!(store.pause_reason().as_deref(), Some("the entry is at version 2, not 1"));
+}
+
+#[test]
+fn holds_need_their_format() {
+    for operation in [hold(), release()] {
+        assert_eq!(Command::new("ada", operation).format(), Feature::RolloutHolds.format());
+    }
+}
+
 #[test]
 fn resume_keeps_id_on_new_stable_value() {
     let mut store = Store::new(Feature::RolloutLifecycles.format());
