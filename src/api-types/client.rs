@@ -37,6 +37,11 @@ pub struct ReportBody {
     /// Every rollout that the client rejects, for any tenant. Truncated to 64 items.
     #[serde(default)]
     pub rejected_rollouts: Vec<RejectedRollout>,
+    /// The positions in `rejected_rollouts` of the candidates that haven't failed, but that need a
+    /// variable that earlier renders didn't supply. The pause that such a prediction causes ends when
+    /// the client withdraws it.
+    #[serde(default)]
+    pub predicted_rejections: Vec<u32>,
     /// Truncated to 8 items.
     #[serde(default)]
     pub render_failures: Vec<RenderFailure>,

@@ -49,6 +49,7 @@ impl ReportService for Handlers {
             without_fallback: message.without_fallback,
             rejections: problems.rejections.into_iter().map(rejection).collect(),
             rejected_rollouts: problems.rejected_rollouts,
+            predicted_rejections: status.predicted_rejections,
             render_failures: problems.render_failures,
             withheld_secrets: status.withheld_secrets,
             sync_error: status.sync_error,

@@ -56,6 +56,7 @@ pub(super) async fn report(call: Call<EnvOnly>, body: JsonBody<REPORT_BYTES_MAX>
         without_fallback: body.without_fallback,
         rejections: body.rejections.into_iter().map(rejection).collect(),
         rejected_rollouts: body.rejected_rollouts.into_iter().map(Into::into).collect(),
+        predicted_rejections: body.predicted_rejections,
         render_failures: body.render_failures.into_iter().map(Into::into).collect(),
         withheld_secrets: body.withheld_secrets.into_iter().map(Into::into).collect(),
         sync_error: body.sync_error.unwrap_or_default(),

@@ -23,10 +23,12 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(300);
 pub(super) struct Departed(VecDeque<Client>);
 
 impl Departed {
-    pub(super) fn add(&mut self, client: Client) {
+    pub(super) fn add(&mut self, mut client: Client) {
         if !has_bad_news(&client.message) {
             return;
         }
+        // The client can no longer disprove its predictions, so they count as rejections.
+        client.message.predicted_rollouts.clear();
         // Thousands of jobs can have the same problem, and must not push out a different one.
         if let Some(position) = self.0.iter().position(|other| is_same_news(other, &client)) {
             if self.0[position].reported_at > client.reported_at {

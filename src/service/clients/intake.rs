@@ -35,6 +35,7 @@ pub struct ReportRequest {
     pub without_fallback: bool,
     pub rejections: Vec<TenantRejection>,
     pub rejected_rollouts: Vec<RejectedRollout>,
+    pub predicted_rejections: Vec<u32>,
     pub render_failures: Vec<RenderFailure>,
     pub withheld_secrets: Vec<WithheldSecret>,
     pub sync_error: String,
@@ -71,6 +72,7 @@ impl Service {
         }
         let rejections = checked_rejections(request.rejections, &scope)?;
         let mut rejected_rollouts = checked_rollouts(request.rejected_rollouts, &scope)?;
+        let predicted_rollouts = predicted(&rejected_rollouts, &request.predicted_rejections);
         self.authorize(context, &needs(&scope)).await?;
         if scope.parent.is_some() {
             self.check_tenant_support()?;
@@ -122,6 +124,7 @@ impl Service {
             node: self.replica().node_id(),
             wanted_revision: self.inner.shared.last_changes.known(&scope).unwrap_or(0),
             rejected_rollouts,
+            predicted_rollouts,
             may_reject_others,
             is_multi_tenant: scope.parent.is_some(),
             render_failures: checked_failures(request.render_failures, &scope),
@@ -187,6 +190,23 @@ fn checked_rollouts(
         *problem = single_line(problem, PROBLEM_BYTES_MAX);
     }
     Ok(rollouts)
+}
+
+/// Returns the rollouts that are rejected only at these positions. Another tenant of the client can
+/// have a real problem with the same rollout.
+fn predicted(rejected: &[RejectedRollout], positions: &[u32]) -> Vec<RejectedRollout> {
+    let mut predicted = Vec::new();
+    let mut failed = Vec::new();
+    for (position, rollout) in (0..).zip(rejected) {
+        let rollout = RejectedRollout { problem: String::new(), ..rollout.clone() };
+        if positions.contains(&position) {
+            predicted.push(rollout);
+        } else {
+            failed.push(rollout);
+        }
+    }
+    predicted.retain(|rollout| !failed.contains(rollout));
+    predicted
 }
 
 /// An application can ask for any key, so invalid items are dropped instead of hiding the client.

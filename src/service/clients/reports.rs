@@ -362,6 +362,7 @@ fn one_per_client(
         items.sort_by_key(progress);
         if let Some(all) = all {
             items[0].rejected_rollouts = all.rejected_rollouts;
+            items[0].predicted_rollouts = all.predicted_rollouts;
             items[0].render_failures = all.render_failures;
             items[0].withheld_secrets = all.withheld_secrets;
             items[0].sync_error = all.sync_error;
@@ -420,6 +421,7 @@ fn redact(client: &mut ReportedClient, namespace: &str) {
     client.token_id = None;
     client.withheld_secrets.retain(|secret| secret.namespace == namespace);
     client.rejected_rollouts.retain(|rollout| rollout.namespace == namespace);
+    client.predicted_rollouts.retain(|rollout| rollout.namespace == namespace);
     client.rejected_rollouts.iter_mut().for_each(|rollout| rollout.problem.clear());
     if let Some(report) = &mut client.report {
         HIDDEN_NAME.clone_into(&mut report.name);

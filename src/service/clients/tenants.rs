@@ -83,6 +83,7 @@ fn narrow(client: &ReportedClient, report: ReportRequest) -> ReportedClient {
     let is_layer = |namespace: &str| report.namespace.split(',').any(|layer| layer == namespace);
     let failures = client.render_failures.iter().filter(|failure| is_layer(&failure.namespace));
     let rollouts = client.rejected_rollouts.iter().filter(|rollout| is_layer(&rollout.namespace));
+    let predicted = client.predicted_rollouts.iter().filter(|rollout| is_layer(&rollout.namespace));
     let secrets = client.withheld_secrets.iter().filter(|secret| is_layer(&secret.namespace));
     // Another tenant's values may have caused the problem of a shared rollout.
     let rollouts =
@@ -90,6 +91,7 @@ fn narrow(client: &ReportedClient, report: ReportRequest) -> ReportedClient {
     ReportedClient {
         render_failures: failures.cloned().collect(),
         rejected_rollouts: rollouts.collect(),
+        predicted_rollouts: predicted.cloned().collect(),
         withheld_secrets: secrets.cloned().collect(),
         // The error can mention another tenant.
         sync_error: String::new(),

@@ -5,6 +5,9 @@
 //!
 //! A client that has exited can't withdraw its rejection. It therefore pauses the rollout once, and
 //! is ignored after that pause.
+//!
+//! A client can also predict that a candidate will fail, and keep serving it. That pause is a *hold*,
+//! which ends when the client withdraws its prediction. See [`super::holds`].
 
 use std::collections::BTreeMap;
 
@@ -29,13 +32,20 @@ pub(super) enum Verdict {
     Outdated,
     /// An older client rejects another rollout. It reports one problem, so it may reject this one too.
     Unconfirmed(String),
+    /// The running client with this ID predicts a failure.
+    Predicted {
+        reason: String,
+        client: String,
+    },
     Rejected(String),
 }
 
 impl Verdict {
     fn reason(self) -> Option<String> {
         match self {
-            Self::Rejected(reason) | Self::Unconfirmed(reason) => Some(reason),
+            Self::Rejected(reason) | Self::Predicted { reason, .. } | Self::Unconfirmed(reason) => {
+                Some(reason)
+            }
             Self::Accepted | Self::Unseen | Self::Outdated => None,
         }
     }
@@ -44,9 +54,13 @@ impl Verdict {
 impl Service {
     /// Asks all nodes whether a client rejects the candidate or may reject it, and returns the reason.
     pub(super) async fn rejection(&self, status: &RolloutStatus) -> Result<Option<String>> {
+        Ok(self.current_verdict(status).await?.reason())
+    }
+
+    pub(super) async fn current_verdict(&self, status: &RolloutStatus) -> Result<Verdict> {
         // Collect all reports, because a client may have withdrawn its rejection on another node.
         let survey = self.survey(Some(&status.address.namespace), true).await?;
-        Ok(self.survey_verdict(status, &survey)?.reason())
+        self.survey_verdict(status, &survey)
     }
 
     /// Like [`Self::rejection`], but ignores the clients that have exited.
@@ -123,6 +137,10 @@ impl Service {
             }
             let reason = |problem| describe(client, report, &scope, problem);
             verdict = verdict.max(match self.rejection_by(client, status) {
+                Some(rejection) if predicts(client, status) => Verdict::Predicted {
+                    reason: reason(&rejection.problem),
+                    client: report.id.clone(),
+                },
                 Some(rejection) => Verdict::Rejected(reason(&rejection.problem)),
                 None if !client.may_reject_others && has_seen => Verdict::Accepted,
                 None if !client.may_reject_others => Verdict::Unseen,
@@ -136,8 +154,16 @@ impl Service {
     }
 }
 
+/// Returns whether the client's rejection of the candidate is only a prediction.
+pub(super) fn predicts(client: &ReportedClient, status: &RolloutStatus) -> bool {
+    let is_this =
+        |rollout: &RejectedRollout| is_at(rollout, &status.address) && rollout.id == status.id;
+    client.predicted_rollouts.iter().any(is_this)
+}
+
 /// Returns whether the rollout was paused for a client's rejection at any time since `revision`.
 /// Other pauses don't count, because the user who resumed them may never have seen a rejection.
+/// Neither does a hold, until a user resumes the rollout.
 fn was_paused_since(view: &View, status: &RolloutStatus, revision: u64) -> Result<bool> {
     for version in (status.id..=status.step.version).rev() {
         let step = match query::get_version(view, &status.step.address, version) {
@@ -145,7 +171,10 @@ fn was_paused_since(view: &View, status: &RolloutStatus, revision: u64) -> Resul
             Err(QueryError::Rejected(_)) => return Ok(status.lifecycle.resumed_revision > revision),
             result => result?,
         };
-        if step.rollout.as_ref().is_some_and(|lifecycle| describes_rejection(&lifecycle.paused)) {
+        if let Some(lifecycle) = &step.rollout
+            && describes_rejection(&lifecycle.paused)
+            && (lifecycle.held_by.is_none() || status.lifecycle.resumed_revision > step.revision)
+        {
             return Ok(true);
         }
         if step.revision <= revision {

@@ -9,6 +9,7 @@ mod actions;
 mod alerts;
 mod fingerprint;
 mod gate;
+mod holds;
 mod overview;
 mod scheduler;
 mod status;

@@ -10,11 +10,13 @@ use llm_config_replica::{Role, View};
 use llm_config_values::rollout::PREFIX;
 use tokio_util::sync::CancellationToken;
 
-use super::gate::Verdict;
+use super::gate::{Verdict, predicts};
+use super::holds::{has_id, pause};
 use super::status::{RolloutState, RolloutStatus};
 use super::steps;
 use crate::Service;
 use crate::clients::milliseconds;
+use crate::clients::reports::Survey;
 use crate::error::Result;
 use crate::util::ticks::next_round;
 use crate::workflows::Workflow;
@@ -25,6 +27,8 @@ const RETRY_MS: u64 = 10_000;
 /// Maximum time until a pause that follows from other entries is stored. The deleted entry that
 /// caused it may be purged later.
 const RECHECK_MS: u64 = 60_000;
+/// Delay before all reports are requested again for a hold whose client is missing.
+const MISSING_HOLDER_MS: u64 = 5_000;
 /// The time that a client needs to find another node when its report fails.
 const FAILOVER: Duration = Duration::from_secs(5);
 
@@ -85,6 +89,25 @@ struct Round<'r> {
     rejections: BTreeMap<(&'r str, &'r str), Vec<&'r ReportedClient>>,
     /// The clients that rejected a candidate and exited.
     departed: &'r [ReportedClient],
+}
+
+impl Round<'_> {
+    /// Returns the running clients that reject some rollout of the same key.
+    fn rejecting_clients(&self, rollout: &Address) -> Vec<&ReportedClient> {
+        self.rejections.get(&rejection_key(rollout)).cloned().unwrap_or_default()
+    }
+
+    /// Returns the verdict of the rejecting clients. A newer report on another node can outdate it.
+    fn verdict(&self, service: &Service, status: &RolloutStatus) -> Result<Verdict> {
+        let departed = service.unhandled_departures(status, self.departed)?;
+        let running = self.rejecting_clients(&status.step.address);
+        service.verdict(status, running.into_iter().chain(departed))
+    }
+
+    /// Returns whether a later survey has every report that this round can wait for.
+    fn is_complete(&self, survey: &Survey) -> bool {
+        !self.has_blind_spot && survey.incomplete.iter().all(|node| self.missing.contains(node))
+    }
 }
 
 fn rejection_key(rollout: &Address) -> (&str, &str) {
@@ -157,9 +180,10 @@ impl RolloutScheduler {
                 continue;
             }
             let visited = visit(service, address, &round).await;
-            check.is_paused = matches!(visited, Ok(Visited::Paused));
+            check.is_paused = matches!(visited, Ok(Visited::Paused | Visited::Held { .. }));
             (check.at_ms, check.is_running) = match visited {
                 Ok(Visited::Running { check_at_ms }) => (check_at_ms, true),
+                Ok(Visited::Held { check_at_ms }) => (check_at_ms, false),
                 Ok(Visited::Paused | Visited::Ended) => (u64::MAX, false),
                 Err(error) => {
                     tracing::warn!(rollout = %address, reason = %error, "failed to update rollout; retrying");
@@ -182,6 +206,7 @@ impl RolloutScheduler {
 
 enum Visited {
     Running { check_at_ms: u64 },
+    Held { check_at_ms: u64 },
     Paused,
     Ended,
 }
@@ -206,24 +231,24 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
     if status.state.has_ended() {
         return Ok(Visited::Ended);
     }
+    if let Some(holder) = status.lifecycle.held_by.clone() {
+        return visit_held(service, status, &holder, round).await;
+    }
     if !status.lifecycle.paused.is_empty() {
         return Ok(Visited::Paused);
     }
-    let pause = |reason: &str| {
-        tracing::warn!(rollout = %address, id = status.id, reason, "pausing rollout");
-        steps::pause(&status, reason)
-    };
     let txn = match step.filter(|_| !round.has_blind_spot) {
-        None if status.state == RolloutState::Paused => pause(&status.reason)?,
+        None if status.state == RolloutState::Paused => pause(&status, &status.reason)?,
         None => {
-            let rejections = round.rejections.get(&rejection_key(address));
-            let running = rejections.into_iter().flatten().copied();
-            let departed = service.unhandled_departures(&status, round.departed)?;
-            let verdict = service.verdict(&status, running.chain(departed))?;
-            if matches!(verdict, Verdict::Rejected(_))
-                && let Some(reason) = service.rejection(&status).await?
+            let is_rejected = matches!(
+                round.verdict(service, &status)?,
+                Verdict::Rejected(_) | Verdict::Predicted { .. }
+            );
+            if is_rejected
+                && let Some(pause) =
+                    service.pause_for(&status, service.current_verdict(&status).await?)?
             {
-                pause(&reason)?
+                pause
             } else {
                 let latest_ms = round.now_ms + RECHECK_MS;
                 let check_at_ms = status.next_at_ms.map_or(latest_ms, |at_ms| at_ms.min(latest_ms));
@@ -232,16 +257,48 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
         }
         Some(step) => {
             let survey = service.survey(Some(&address.namespace), true).await?;
-            let is_complete = survey.incomplete.iter().all(|node| round.missing.contains(node));
+            let is_complete = round.is_complete(&survey);
             let patience_ms = status.updated_at_ms + milliseconds(round.report_time);
             match service.survey_verdict(&status, &survey)? {
-                Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => pause(&reason)?,
                 Verdict::Accepted if is_complete => step,
                 Verdict::Unseen if is_complete && round.now_ms >= patience_ms => step,
-                _ => return Ok(Visited::Running { check_at_ms: round.now_ms }),
+                verdict => match service.pause_for(&status, verdict)? {
+                    Some(pause) => pause,
+                    None => return Ok(Visited::Running { check_at_ms: round.now_ms }),
+                },
             }
         }
     };
+    commit(service, txn, status, round).await
+}
+
+/// Ends the hold of the client `holder`, or turns it into another pause, if necessary.
+async fn visit_held(
+    service: &Service,
+    status: RolloutStatus,
+    holder: &str,
+    round: &Round<'_>,
+) -> Result<Visited> {
+    // A hold can last for days, so avoid requesting every client's report in every round.
+    let rejecting = round.rejecting_clients(&status.step.address);
+    let still_predicts =
+        rejecting.iter().any(|client| has_id(client, holder) && predicts(client, &status));
+    if still_predicts && !matches!(round.verdict(service, &status)?, Verdict::Rejected(_)) {
+        return Ok(Visited::Held { check_at_ms: round.now_ms });
+    }
+    let survey = service.survey(Some(&status.address.namespace), true).await?;
+    match service.review_hold(&status, holder, &survey, round.is_complete(&survey))? {
+        Some(txn) => commit(service, txn, status, round).await,
+        None => Ok(Visited::Held { check_at_ms: round.now_ms + MISSING_HOLDER_MS }),
+    }
+}
+
+async fn commit(
+    service: &Service,
+    txn: Txn,
+    status: RolloutStatus,
+    round: &Round<'_>,
+) -> Result<Visited> {
     let context = service.as_system().cleared(Clearance::Scheduled(()));
     service.commit(&context, txn, None, Some(status)).await?;
     // After a conflict, the next round starts over from the new state.

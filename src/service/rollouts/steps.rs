@@ -62,12 +62,27 @@ pub(super) fn start(
 }
 
 pub(super) fn pause(status: &RolloutStatus, reason: &str) -> Result<Txn> {
+    with_same_value(status, Transition::Pause(stored_reason(reason)), "paused")
+}
+
+pub(super) fn hold(status: &RolloutStatus, reason: &str, client: String) -> Result<Txn> {
+    with_same_value(status, Transition::Hold { reason: stored_reason(reason), client }, "paused")
+}
+
+pub(super) fn release(status: &RolloutStatus) -> Result<Txn> {
+    with_same_value(status, Transition::Release, "resumed")
+}
+
+fn stored_reason(reason: &str) -> String {
     let mut reason = reason.replace(char::is_control, " ");
     reason.truncate(reason.floor_char_boundary(limits::PAUSE_REASON_BYTES_MAX));
+    reason
+}
+
+fn with_same_value(status: &RolloutStatus, change: Transition, step: &str) -> Result<Txn> {
     let value = status.step.value.as_ref().and_then(|value| value.json()).cloned();
     let value = value.ok_or_else(|| ServiceError::internal("the rollout has no value"))?;
-    let operation = rewrite(status, value, comment(status, "paused", ""));
-    Ok(transition(Transition::Pause(reason), operation))
+    Ok(transition(change, rewrite(status, value, comment(status, step, ""))))
 }
 
 pub(super) fn resume(view: &View, status: &RolloutStatus, note: &str) -> Result<Txn> {
