@@ -74,10 +74,11 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Prefers the reference of the same model, and then one whose model is no longer in the file.
+/// Prefers the reference of the same model, and then one whose deployment is no longer in the file.
 fn best_match(stored: &[Reference], model: &str, deployments: &Tree) -> Option<String> {
     let is_in_file = |old: &Reference| {
-        deployments.items().iter().filter_map(providers::of).any(|(model, _)| model == old.model)
+        let mut listed = deployments.items().iter().filter_map(providers::of);
+        listed.any(|(model, provider)| model == old.model && provider == old.provider)
     };
     let same_model = stored.iter().find(|old| old.model == model);
     let best = same_model.or_else(|| stored.iter().find(|old| !is_in_file(old)))?;
