@@ -5,8 +5,8 @@
 
 use std::collections::HashSet;
 
-use llm_config_values::credentials::VARIABLE;
-use llm_config_values::json::Tree;
+use llm_config_values::credentials::{VARIABLE, visit_credentials};
+use llm_config_values::json::{Tree, same_text};
 use llm_config_values::providers::{self, Provider, Reference};
 
 use crate::commands::export::Snapshot;
@@ -39,6 +39,12 @@ impl<'a> Names<'a> {
         let deployment = deployment_at(key, value, path);
         let kept = deployment.as_ref().and_then(|(model, provider)| {
             let mut stored = self.stored_references(key, &base);
+            // An `api_base` with a password is stored as a secret, so its provider can't be compared.
+            if let Some(name) = self.name_if_unchanged(key, value, path)
+                && stored.iter().any(|old| old.variable == name)
+            {
+                return Some(name);
+            }
             stored.retain(|old| old.provider == *provider);
             best_match(&stored, model, value)
         });
@@ -57,6 +63,24 @@ impl<'a> Names<'a> {
         });
         self.taken.insert(name.clone());
         name
+    }
+
+    /// Returns the stored name for `path`, if the stored model is `value` with its credentials moved.
+    fn name_if_unchanged(&self, key: &str, value: &Tree, path: &str) -> Option<String> {
+        let stored = String::from_utf8_lossy(&self.served.entries.get(key)?.value);
+        let prefix = base_name(key);
+        let mut names =
+            used_names(key, &stored).into_iter().filter(|name| name.starts_with(&prefix));
+        let mut moved = value.clone();
+        let mut found = None;
+        visit_credentials(&mut moved, key, &mut |visited, credential| {
+            let Some(name) = names.next() else { return };
+            *credential = Tree::String(format!("{VARIABLE}{name}"));
+            if visited == path {
+                found = Some(name);
+            }
+        });
+        if same_text(&moved.compact(), &stored) { found } else { None }
     }
 
     /// Returns the stored model's references that an import named after `base`, and that are still free.
