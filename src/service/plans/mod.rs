@@ -204,7 +204,8 @@ impl Service {
         }
         let effects = readable_effects(effects, &permissions);
         let kind = if draft.allows_conflicts { NoticeKind::Conflict } else { NoticeKind::Warning };
-        draft.note_once(providers::notices(view, &state, &permissions, &effects, kind)?);
+        let moved = providers::notices(view, &state, &permissions, &effects, kind, draft.origin)?;
+        draft.note_once(moved);
 
         let mut plan = Plan {
             writes: state.writes(&versions)?,

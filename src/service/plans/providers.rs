@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use llm_config_domain::effects::{Effect, Point, State};
-use llm_config_domain::{Address, Entry, Key, Permissions};
+use llm_config_domain::{Address, Entry, Key, Permissions, ValueOrigin};
 use llm_config_replica::View;
 use llm_config_values::providers::{self, Reference};
 
@@ -29,6 +29,7 @@ pub(super) fn notices(
     permissions: &Permissions,
     effects: &[Effect],
     kind: NoticeKind,
+    origin: ValueOrigin,
 ) -> Result<Vec<Notice>> {
     let replaced_secrets: BTreeSet<_> =
         effects.iter().filter(|effect| effect.is_secret).flat_map(addresses).collect();
@@ -47,6 +48,13 @@ pub(super) fn notices(
                 if !secret.is_secret() || replaced_secrets.contains(&address) {
                     continue;
                 }
+                // An undo returns the key to a provider that has already received it.
+                if origin == ValueOrigin::Undo
+                    && let Some(latest) = &effect.before.entry
+                    && was_sent_before(view, permissions, &model, latest, &secret, is_same)?
+                {
+                    continue;
+                }
                 // The key also belongs to the provider that it was stored for, which may be gone by now.
                 let original =
                     State::at(view, Point::Revision(secret.revision)).served(&model)?.entry;
@@ -63,6 +71,33 @@ pub(super) fn notices(
         }
     }
     Ok(notices)
+}
+
+/// Returns whether a model before `latest` was served with this version of `secret`, and had a
+/// matching reference.
+fn was_sent_before(
+    view: &View,
+    permissions: &Permissions,
+    model: &Address,
+    latest: &Entry,
+    secret: &Entry,
+    is_match: impl Fn(&Reference) -> bool,
+) -> Result<bool> {
+    let served_at = secret.address.in_environment(model.environment);
+    let mut revision = latest.revision;
+    while revision > secret.revision {
+        let state = State::at(view, Point::Revision(revision - 1));
+        let Some(earlier) = state.served(model)?.entry else { break };
+        let has_same_secret = state.served(&served_at)?.entry.as_deref() == Some(secret);
+        if has_same_secret
+            && can_read(permissions, &earlier.address)
+            && references(Some(earlier.as_ref())).iter().any(&is_match)
+        {
+            return Ok(true);
+        }
+        revision = earlier.revision;
+    }
+    Ok(false)
 }
 
 fn addresses(effect: &Effect) -> impl Iterator<Item = Address> {
