@@ -32,14 +32,6 @@ def test_unchanged_setting_with_an_ambiguous_name_stays_plaintext(shell: Shell) 
 
 
 @same_versions
-def test_release_notes_show_a_setting_with_an_ambiguous_name(shell: Shell) -> None:
-    shell.run("llm-config set $NS EXPERIMENT_SALT --string checkout-v2 --env staging")
-    [change] = shell.json("llm-config diff $NS --from staging --to production")["changes"]
-    [revision] = shell.json("llm-config history $NS --env staging")
-    assert change["after"] == revision["effects"][0]["after"]["entry"]["value"] == "checkout-v2"
-
-
-@same_versions
 def test_import_gives_production_its_own_copy_of_an_inherited_secret(shell: Shell) -> None:
     shell.run("""
         echo OPENAI_API_KEY=sk-shared > app.env

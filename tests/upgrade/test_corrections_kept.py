@@ -135,3 +135,12 @@ def test_plaintext_node_needs_its_scheme_next_to_a_ca(shell: Shell) -> None:
         "$SERVER" bootstrap --join $NODE --tls-ca ca.pem --timeout 2s
     """
     assert_now_fails(shell, script, "TLS handshake", NODE=shell.cluster.nodes[0].address)
+
+
+def test_summaries_mask_a_setting_with_an_ambiguous_name(shell: Shell) -> None:
+    shell.run("llm-config set $NS EXPERIMENT_SALT --string checkout-v2 --env staging")
+    [change] = shell.json("llm-config diff $NS --from staging --to production")["changes"]
+    [revision] = shell.json("llm-config history $NS --env staging")
+    expected = "checkout-v2" if shell.cli_version == OLD else "********"
+    assert change["after"] == revision["effects"][0]["after"]["entry"]["value"] == expected
+    assert shell.served("staging") == {"EXPERIMENT_SALT": "checkout-v2"}
