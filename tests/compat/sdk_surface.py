@@ -76,15 +76,25 @@ def rust(tree: Path, work: Path) -> Iterator[Line]:
             yield f"rust {name}::{member}", [f"signature: {signature.removeprefix('const ')}"]
 
 
+def frozen_requests(tree: Path) -> set[str]:
+    return {line for line in (tree / "proto/frozen.txt").read_text().splitlines() if not line.startswith("#")}
+
+
+def is_extensible(tree: Path, request: str) -> bool:
+    if (tree / "proto/frozen.txt").exists():
+        return request not in frozen_requests(tree)
+    # Up to 0.5, the build script listed the extensible requests instead.
+    script = tree / "proto/build.rs"
+    listed = re.search(r"const EXTENSIBLE\b.*?=(.*?);", script.read_text(), re.S) if script.exists() else None
+    return listed is not None and f'"{request}"' in listed[1]
+
+
 def rust_requests(tree: Path) -> Iterator[Line]:
     """Yields the fields of the `v1` structs that callers build. A new field breaks their struct literals.
 
-    The `EXTENSIBLE` requests have no literals. They get another subject, so that adding a released request to that
-    list is reported as a removal.
+    Extensible requests have no literals. They get another subject, so that making a released request extensible is
+    reported as a removal.
     """
-    script = tree / "proto/build.rs"
-    listed = re.search(r"const EXTENSIBLE\b.*?=(.*?);", script.read_text(), re.S) if script.exists() else None
-    extensible = re.findall(r'"([\w.]+)"', listed[1]) if listed else []
     definitions = {
         subject.partition(".v1.")[2]: list(facts) for subject, facts in grpc(tree) if " enum " not in subject
     }
@@ -98,7 +108,7 @@ def rust_requests(tree: Path) -> Iterator[Line]:
     for name in sorted(requests):
         # All members of a `oneof` share one field.
         fields = (fact.partition(" in ")[2] or fact.split()[1].rstrip(":") for fact in definitions[name])
-        if name in extensible:
+        if is_extensible(tree, name):
             yield f"rust non_exhaustive v1::{name}", list(dict.fromkeys(fields))
         else:
             yield f"rust v1::{name}", [f"{field}!" for field in dict.fromkeys(fields)]
