@@ -1,6 +1,8 @@
 //! The node process: binds listeners, starts the replica, the service, the APIs and the console, and stops them in order.
 //!
-//! The re-exports preserve the public paths from earlier releases.
+//! The re-exports preserve the public paths from earlier releases. Only the paths in
+//! `tests/compat/server_paths.rs` are supported. Everything else that they expose is internal, and can
+//! change in any release.
 
 pub mod bootstrap;
 pub mod dev;

@@ -1,4 +1,5 @@
-//! Checks that the public paths of `llm_config_server` from each release still compile.
+//! Checks that the supported paths of `llm_config_server` still compile. This list is closed, because
+//! later additions to the library are internal.
 
 use llm_config_server::{
     access::{Access, Bootstrap, Caller, Credentials, NewToken, Refusal, TOKEN_TEXT_BYTES_MAX, WatchScope, fingerprint,
