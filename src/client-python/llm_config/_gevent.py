@@ -5,7 +5,7 @@ in a greenlet would appear to run in every request, which breaks Django and `asy
 live config gets an OS thread with its own gevent hub.
 
 gevent's locks can lose a wakeup between OS threads, and native locks block all greenlets. So the
-classes here wait by polling, with the patched `time.sleep`.
+classes here wait by polling, with a sleep that lets other greenlets run.
 """
 
 from __future__ import annotations
@@ -14,11 +14,12 @@ import asyncio
 import contextlib
 import importlib
 import math
+import os
 import socket
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
@@ -68,7 +69,9 @@ def _poll(predicate: Callable[[], T], timeout: float | None = None) -> T:
         remaining = deadline - time.monotonic()
         if remaining <= 0:
             break
-        time.sleep(min(interval, remaining))
+        # An application can patch threads without patching `time`.
+        sleep = _gevent().sleep if _is_patched() else time.sleep
+        sleep(min(interval, remaining))
         interval = min(interval * 1.2, POLL_INTERVAL_MAX)
     return result
 
@@ -82,7 +85,7 @@ class Lock:
         self._depth = 0
 
     def __enter__(self) -> None:
-        current = _gevent().getcurrent()
+        current = _current()
         if self._owner is not current:
             # Block briefly, or a thread that keeps reacquiring the lock could starve this one.
             _poll(partial(self._lock.acquire, timeout=POLL_INTERVAL_MIN))
@@ -117,7 +120,6 @@ class Thread:
         self._target = target
         self._application_hub = _gevent().get_hub()
         self._greenlet: object = None
-        self._callback_greenlet: object = None
         self._finished = False
 
     def start(self) -> None:
@@ -126,43 +128,76 @@ class Thread:
 
     def join(self, timeout: float) -> None:
         """Waits for the thread to finish, unless the thread is waiting for the caller."""
-        is_own_call = _gevent().getcurrent() in (self._greenlet, self._callback_greenlet)
-        if not is_own_call:
+        if _current() is not self:
             _poll(lambda: self._finished, timeout)
 
     def run_callback(self, callback: Callable[[], T]) -> T:
-        """Runs a callback in the application's thread, because gevent sockets only work there."""
         is_background = _gevent().getcurrent() is self._greenlet
         # Only the main thread of a patched process is certain to keep running its hub.
         is_hub_running = _is_patched() and self._application_hub.main_hub
         if not is_background or not is_hub_running:
             return callback()
         outcomes = _original("queue", "SimpleQueue")()
+        process = os.getpid()
 
         def run() -> None:
-            self._callback_greenlet = _gevent().getcurrent()
+            # A forked child inherits the hub's pending callbacks, but not the waiting thread.
+            if process != os.getpid():
+                return
             try:
-                outcomes.put((callback(), None))
+                with self._adopt_greenlet():
+                    outcomes.put((callback(), None))
             except BaseException as error:  # noqa: BLE001
                 outcomes.put((None, error))
-            finally:
-                self._callback_greenlet = None
 
         self._application_hub.loop.run_callback_threadsafe(_gevent().spawn, run)
         result: T
         result, error = outcomes.get()
-        if error is not None:
+        if error is None:
+            return result
+        try:
             raise error
-        return result
+        finally:
+            # The traceback references this frame, and the cycle would keep the live config alive.
+            del error
+
+    @contextlib.contextmanager
+    def _adopt_greenlet(self) -> Iterator[None]:
+        greenlet = _gevent().getcurrent()
+        _threads[greenlet] = self
+        try:
+            yield
+        finally:
+            del _threads[greenlet]
 
     def _run(self) -> None:
         self._greenlet = _gevent().getcurrent()
         try:
-            self._target()
+            with self._adopt_greenlet():
+                self._target()
         finally:
             # A hub's file descriptors would outlive its thread.
             _gevent().get_hub().destroy()
             self._finished = True
+
+
+#: Maps the greenlet of each `Thread`, and the greenlet that runs its callback, to that thread.
+_threads: dict[object, Thread] = {}
+
+
+def _current() -> object:
+    """Identifies the caller. A callback counts as the thread that waits for it, and shares its locks."""
+    greenlet = _gevent().getcurrent()
+    return _threads.get(greenlet, greenlet)
+
+
+def run_callback(callback: Callable[[], T]) -> T:
+    """Runs application code. A `Thread` passes it to the application's thread and waits for it,
+    because a gevent socket only works in the thread that created it.
+    """
+    if _threads and isinstance(thread := _current(), Thread):
+        return thread.run_callback(callback)
+    return callback()
 
 
 def _preload_modules() -> None:

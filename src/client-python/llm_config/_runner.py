@@ -201,10 +201,9 @@ class ThreadRunner(Status[Client, T]):
         return bool(result())
 
     def _notify(self, callback: Callable[[Any], object] | None, argument: object) -> str | None:
-        notify = partial(super()._notify, callback, argument)
-        if callback is not None and isinstance(self._thread, _gevent.Thread):
-            return self._thread.run_callback(notify)
-        return notify()
+        if callback is None:
+            return None
+        return _gevent.run_callback(partial(super()._notify, callback, argument))
 
     def _start_thread(
         self, updater: Updater[Any], startup: _Startup | None = None, pause: float = 0.0

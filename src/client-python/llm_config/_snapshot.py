@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal
 
+from . import _gevent
 from ._combine import Combine, combiner
 from ._frozen import FrozenDict, entries
 from ._layers import Resolution, Source, State
@@ -113,7 +115,12 @@ class Parser(Generic[T]):
 
     def __init__(self, target: type[T] | Parse[T] | None, secret: bool) -> None:
         self.target = target
-        self.parse = parser(target, secret=secret)
+        self._parse = parser(target, secret=secret)
+
+    def parse(self, values: Mapping[str, Any]) -> T:
+        if self.target is None:
+            return self._parse(values)
+        return _gevent.run_callback(partial(self._parse, values))
 
     def rejections(
         self, invalid: Resolution, error: ParseError, last_valid: Mapping[str, Any] | None
@@ -259,7 +266,8 @@ class Snapshots(Generic[T]):
             with contextlib.suppress(Exception):
                 self._combine = self._combine or combiner(self._parser.target, self.stable.values)
                 if self._combine is not None:
-                    value: T = self._combine(values, [candidate.key for candidate in chosen])
+                    keys = [candidate.key for candidate in chosen]
+                    value: T = _gevent.run_callback(partial(self._combine, values, keys))
                     return value
         return self._parser.parse(values)
 

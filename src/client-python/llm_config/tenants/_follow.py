@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import time
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
 import anyio
 import anyio.to_thread
 
+from .. import _gevent
 from .._cache import CacheFile
 from .._engine import Engine, with_overridden
 from .._layers import SHARED, Changes, merge
@@ -120,11 +122,12 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
                 self._request_save()
 
     async def _sweep(self) -> None:
-        deadline = time.monotonic() + SWEEP_SLICE
-        for _ in self._view._table.sweep():
-            if time.monotonic() > deadline:
-                await anyio.sleep(SWEEP_PAUSE)
-                deadline = time.monotonic() + SWEEP_SLICE
+        run_slice = partial(_run_slice, self._view._table.sweep())
+        if self._view._parser.target is not None:
+            # Under gevent, switching threads for each tenant would wait for a busy application each time.
+            run_slice = partial(_gevent.run_callback, run_slice)
+        while run_slice():  # noqa: ASYNC110 (this loop works in slices, and doesn't poll)
+            await anyio.sleep(SWEEP_PAUSE)
 
     def _request_save(self) -> None:
         if self._cache is not None:
@@ -136,3 +139,9 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
         saved = self._view._table.save()
         is_partial = any(item.is_withheld for layer in saved.layers() for item in layer.values())
         cache.write(_saved.encode(saved), saved.cluster, age, is_partial)
+
+
+def _run_slice(sweep: Iterator[None]) -> bool:
+    """Advances a sweep for `SWEEP_SLICE` seconds. Returns False once the sweep has finished."""
+    deadline = time.monotonic() + SWEEP_SLICE
+    return any(time.monotonic() > deadline for _ in sweep)

@@ -5,11 +5,14 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -83,6 +86,123 @@ def callbacks_can_use_application_sockets() -> None:
     with new_config(parse=lambda values: int(values["model"]), on_change=read, on_error=read):
         set_model("invalid")
         until(lambda: seen == ["1", "invalid"], "both callbacks")
+
+
+def application_connection() -> Callable[[str], str]:
+    """Returns a function that makes a round trip on a socket of the calling thread."""
+    near, far = socket.socketpair()
+
+    def echo() -> None:
+        while data := far.recv(100):
+            far.sendall(data)
+
+    def query(text: str) -> str:
+        with lock:
+            near.sendall(text.encode())
+            return near.recv(100).decode()
+
+    lock = threading.Lock()
+    gevent.spawn(echo)
+    return query
+
+
+def parse_can_use_application_sockets() -> None:
+    query = application_connection()
+
+    @dataclass
+    class Settings:
+        model: str
+
+        def __post_init__(self) -> None:
+            self.model = query(self.model).upper()
+
+    client.set(f"{NAMESPACE}-tenants/acme", "model", "own")
+    pattern = f"{NAMESPACE}-tenants/*,{NAMESPACE}"
+    with (
+        new_config(parse=lambda values: query(values["model"]), cache_file="cache") as live,
+        LiveTenants(client, pattern, parse=Settings) as tenants,
+    ):
+        assert (live.value, tenants.value("acme").model) == ("small", "OWN")
+        set_model("large")
+        client.set(f"{NAMESPACE}-tenants/acme", "model", "new")
+        client.start_rollout(NAMESPACE, "model", "candidate", steps=[99.99, 100])
+        until(lambda: live.value_for("ada") == "candidate", "the candidate is served")
+        until(lambda: tenants.value_for("other", "ada").model == "CANDIDATE", "tenants get it")
+        assert (live.value, tenants.value("acme").model) == ("large", "NEW")
+        assert (live.last_error, tenants.errors()) == (None, {})
+
+
+def parse_can_refresh_and_close_its_config() -> None:
+    results: list[object] = []
+
+    def parse(values: Any) -> Any:
+        if values["model"] == "large" and not results:
+            results.append(tenants.refresh(max_age=0, timeout=0.01))
+            tenants.close()
+            results.append("closed")
+        return values["model"]
+
+    tenants = LiveTenants(client, f"tenants/*,{NAMESPACE}", parse=parse).start()
+    set_model("large")
+    until(lambda: results == [False, "closed"], "`close` returns early", timeout=8)
+
+
+def parse_can_read_its_config() -> None:
+    def parse(values: Any) -> Any:
+        if values["model"] == "burst" and not revisions:
+            # The second change makes the background thread parse the first one with its lock held.
+            revisions.extend(client.set(tenant, "model", model).revision for model in ("a", "b"))
+        if values["model"] == "a":
+            assert tenants.names() == ["acme"]
+        return values["model"]
+
+    revisions: list[int] = []
+    tenant = f"{NAMESPACE}-tenants/acme"
+    with LiveTenants(client, f"{NAMESPACE}-tenants/*,{NAMESPACE}", parse=parse) as tenants:
+        assert tenants.refresh(max_age=0, timeout=TIMEOUT)
+        set_model("burst")
+        until(lambda: len(revisions) == 2, "the burst is written")
+        assert tenants.wait_for_revision(revisions[-1], 8)
+        assert tenants.value("acme") == "b"
+
+
+def greenlets_can_refresh_and_close_during_parse() -> None:
+    steps = []
+
+    def parse(values: Any) -> Any:
+        if values["model"] != "small":
+            steps.append(f"parsing {values['model']}")
+            until(lambda: f"finish {values['model']}" in steps, "another greenlet runs")
+        return values["model"]
+
+    live = new_config(parse=parse).start()
+    for model, call in ("medium", partial(live.refresh, max_age=0)), ("large", live.close):
+        set_model(model)
+        until(partial(steps.count, f"parsing {model}"), "`parse` waits")
+        caller = gevent.spawn(call)
+        gevent.spawn(steps.append, f"finish {model}")
+        assert caller.get(timeout=8) is not False
+        assert live.value == model
+
+
+def forked_child_parses_its_own_updates() -> None:
+    def parse(values: Any) -> Any:
+        assert gevent.get_hub().main_hub
+        return values["model"], os.getpid()
+
+    with new_config(parse=parse) as live:
+        if (child := os.fork()) == 0:
+            until(lambda: live.value == ("large", os.getpid()), "the child is updated")
+            os._exit(0)
+        assert live.wait_for_revision(set_model("large"), TIMEOUT)
+        assert os.waitpid(child, 0)[1] == 0
+
+
+def parse_runs_if_sleep_is_not_patched() -> None:
+    # `patch_all(time=False)` has the same effect.
+    time.sleep = gevent.monkey.get_original("time", "sleep")
+    with new_config(parse=dict) as live:
+        assert live.wait_for_revision(set_model("large"), TIMEOUT)
 
 
 def callback_can_close_config() -> None:
