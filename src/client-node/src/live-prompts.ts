@@ -1,8 +1,8 @@
 // Selects the prompts of a live config, and tracks those that fail to render.
 //
 // A user in a rollout has two prompts, the candidate and the stable prompt, and each is the other's
-// backup. The candidate comes first until it fails with arguments that the stable prompt accepts, or
-// until earlier renders predict that it would.
+// backup. The candidate comes first until it fails with arguments that the stable prompt accepts. A
+// predicted failure is only reported, so that a successful render can still disprove it.
 
 import { type Candidate, isSameRollout, type Item } from "./entries.js";
 import { ParseError } from "./errors.js";
@@ -28,8 +28,6 @@ interface Lookup {
 interface Rejection extends RejectedRollout {
   /** The first tenant that noticed. */
   readonly tenant: string;
-  /** Set until a render fails. A predicted rejection is withdrawn once a render supplies the missing variables. */
-  isPredicted: boolean;
 }
 
 const idOf = ({ layer, env, key, rolloutId }: Item) => `${layer}\0${env}\0${key}\0${rolloutId}`;
@@ -62,7 +60,11 @@ export class LivePrompts {
       if (candidate) {
         const problem = renderProblem(key, candidate.value, render, false);
         if (!problem) return newPrompt(candidate);
-        if (!stableProblem || !isPrompt(item.value)) {
+        // If the stable prompt fails too, the arguments are more likely wrong than the candidate.
+        // A predicted failure is the exception: the caller may pass only the candidate's variables.
+        if (stableProblem && this.#rejection(candidate)?.isPredicted) {
+          this.#reject(tenant, candidate, problem);
+        } else if (!stableProblem || !isPrompt(item.value)) {
           this.#reject(tenant, candidate, problem);
           return stableProblem ? undefined : stablePrompt();
         }
@@ -70,7 +72,8 @@ export class LivePrompts {
       if (stableProblem) this.#fail(lookup, stableProblem);
       return undefined;
     };
-    const observer = { recover, rendered: (names: Iterable<string>) => this.#recordRender(lookup, names) };
+    const rendered = (names: Iterable<string>, isChat: boolean) => this.#recordRender(lookup, names, isChat);
+    const observer = { recover, rendered };
     const newPrompt = ({ value }: Candidate) => {
       return labeledPrompt(value, view.namespace, key, snapshot.variant(key), observer);
     };
@@ -82,7 +85,7 @@ export class LivePrompts {
     const hasStable = isPrompt(item.value);
     const replacesChatWithText = hasStable && typeof item.value !== "string" && typeof candidate?.value === "string";
     if (candidate && isPrompt(candidate.value) && !replacesChatWithText) {
-      return hasStable && this.#rejection(candidate) ? stablePrompt() : newPrompt(candidate);
+      return hasStable && this.#hasFailed(candidate) ? stablePrompt() : newPrompt(candidate);
     }
     if (!hasStable) {
       this.#fail(lookup, NOT_A_PROMPT);
@@ -117,8 +120,8 @@ export class LivePrompts {
     return true;
   }
 
-  #recordRender({ tenant, stable }: Lookup, names: Iterable<string>): void {
-    if (!stable || !this.#predictions.record(tenant, stable, names)) return;
+  #recordRender({ tenant, stable }: Lookup, names: Iterable<string>, isChat: boolean): void {
+    if (!stable || !this.#predictions.record(tenant, stable, names, isChat)) return;
     const changes = [tenant, ...this.view.tenantsWithRolloutOf(stable)].map((name) => this.predict(name));
     if (changes.includes(true)) this.view.problemsChanged();
   }
@@ -164,14 +167,17 @@ export class LivePrompts {
     return isSameRollout(rollout, rejection?.candidate.rollout) ? rejection : undefined;
   }
 
+  #hasFailed(candidate: Candidate): boolean {
+    return this.#rejection(candidate)?.isPredicted === false;
+  }
+
   #reject(tenant: string, candidate: Candidate, reason: string): void {
-    const known = this.#rejection(candidate);
-    if (known) known.isPredicted = false;
     // The application may have kept the prompt beyond the end of its rollout.
-    if (known || !this.#isRunning(tenant, candidate)) return;
+    if (this.#hasFailed(candidate) || !this.#isRunning(tenant, candidate)) return;
+    const isAnnounced = this.#rejection(candidate) !== undefined;
     const error = this.#addRejection(tenant, candidate, reason, { isPredicted: false });
     this.view.problemsChanged();
-    this.view.announce(error);
+    if (!isAnnounced) this.view.announce(error);
   }
 
   #addRejection(tenant: string, candidate: Candidate, reason: string, kind: { isPredicted: boolean }): ParseError {

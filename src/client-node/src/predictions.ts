@@ -12,6 +12,8 @@ interface Usage {
   readonly names: Set<string>;
   /** The tenant of the last render. */
   tenant: string;
+  /** Whether a chat prompt was rendered. A chat candidate can then replace a text prompt. */
+  acceptsChat: boolean;
 }
 
 export class Predictions {
@@ -23,8 +25,11 @@ export class Predictions {
     return this.#count === 0;
   }
 
-  /** Remembers the variable names of a successful render. Returns true if that can change a prediction. */
-  record(tenant: string, stable: Item, names: Iterable<string>): boolean {
+  /**
+   * Remembers a successful render. No prediction for the rendered version survives that.
+   * Returns true if a prediction may have changed.
+   */
+  record(tenant: string, stable: Item, names: Iterable<string>, isChat: boolean): boolean {
     const known = this.#usage(stable);
     if (!known && this.#count >= PROMPTS_MAX) return false;
     const usage = known ?? this.#add(tenant, stable);
@@ -33,7 +38,9 @@ export class Predictions {
       if (usage.names.size <= NAMES_MAX) usage.names.add(name);
     }
     usage.tenant = tenant;
-    return !known || usage.names.size > sizeBefore;
+    const isFirstChat = isChat && !usage.acceptsChat;
+    usage.acceptsChat ||= isChat;
+    return !known || isFirstChat || usage.names.size > sizeBefore;
   }
 
   /** Returns why a candidate would fail to render, if it would, and the last tenant that rendered its prompt. */
@@ -48,7 +55,8 @@ export class Predictions {
     });
     // As in a real render, the candidate isn't blamed for a problem if the stable prompt fails too.
     if (renderProblem(key, stable.value, addRequiredNames, true)) return undefined;
-    const problem = renderProblem(key, value, Prompt.dryRun(kind, (name) => names.has(name)), false);
+    const candidateKind = usage.acceptsChat && typeof value !== "string" ? "chat" : kind;
+    const problem = renderProblem(key, value, Prompt.dryRun(candidateKind, (name) => names.has(name)), false);
     return problem ? { problem, tenant: usage.tenant } : undefined;
   }
 
@@ -57,7 +65,7 @@ export class Predictions {
   }
 
   #add(tenant: string, { key, layer }: Item): Usage {
-    const usage = { names: new Set<string>(), tenant };
+    const usage = { names: new Set<string>(), tenant, acceptsChat: false };
     const layers = this.#usages.get(key) ?? new Map<string, Usage>();
     layers.set(layer, usage);
     this.#usages.set(key, layers);

@@ -31,8 +31,8 @@ export type Render = (prompt: Prompt) => unknown;
 
 /** Connects a prompt to the live config that returned it. */
 interface Observer {
-  /** Called with the names of the variables that a successful render received. */
-  rendered(names: Iterable<string>): void;
+  /** Called with the names of the variables that a successful render received, and the kind of its prompt. */
+  rendered(names: Iterable<string>, isChat: boolean): void;
   /** Called when a prompt fails to render. Returns a prompt for which the same call succeeds, if there is one. */
   recover(render: Render): Prompt | undefined;
 }
@@ -149,7 +149,7 @@ export class Prompt {
       [this.#variables, this.#entry, this.#template] = [backup.#variables, backup.#entry, backup.#template];
       result = render(this, args);
     }
-    this.#observer?.rendered(args.keys());
+    this.#observer?.rendered(args.keys(), this.#template === undefined);
     return result;
   }
 

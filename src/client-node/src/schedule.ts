@@ -28,6 +28,8 @@ export interface Report {
   /** The rejected tenants of a multi-tenant live config, and the revisions that they are served. */
   readonly rejections?: readonly { tenant: string; problem: string; revision: number }[];
   readonly rejected_rollouts?: readonly (RenderFailure & { environment: string; id: number })[];
+  /** The positions in `rejected_rollouts` of the candidates that are only predicted to fail. */
+  readonly predicted_rejections?: readonly number[];
   readonly render_failures?: readonly RenderFailure[];
   readonly withheld_secrets?: readonly { namespace: string; key: string }[];
   /** The error that keeps the client from receiving updates. */
@@ -55,10 +57,10 @@ export class Schedule {
   /** Schedules an early report on change. A revision-only change is ignored unless the server requested a report. */
   changed(now: number, report: Report): void {
     const sentProblems = problemsOf(this.#sent);
-    // A newly rejected rollout never waits, because the cluster must pause it.
-    if (problemsOf(report).some((problem) => problem.startsWith(PREFIX) && !sentProblems.includes(problem))) {
-      this.#urgentDue = Math.min(this.#urgentDue, now);
-    }
+    const isNew = problemsOf(report).some((problem) => problem.startsWith(PREFIX) && !sentProblems.includes(problem));
+    // A newly rejected rollout never waits, because the cluster must pause it. Neither does the end of a prediction,
+    // which decides whether the rollout can continue.
+    if (isNew || endsPrediction(report, this.#sent)) this.#urgentDue = Math.min(this.#urgentDue, now);
     const isRequested = this.#sent.revision < this.requestedRevision;
     const relevant = (name: string, value: unknown) => {
       // The message of an outage varies between attempts.
@@ -75,8 +77,13 @@ export class Schedule {
     this.#urgentDue = Math.min(this.#urgentDue, now);
   }
 
-  /** Returns true if a report has a problem that the last accepted report didn't have. */
+  /**
+   * Returns true if a report has a problem that the last accepted report didn't have. The cluster keeps an exited
+   * client's rejections, so the end of a prediction counts too.
+   */
   hasUnreportedProblem(report: Report): boolean {
+    // A node may have received the last report, even if its response hasn't arrived.
+    if (endsPrediction(report, this.#accepted) || endsPrediction(report, this.#sent)) return true;
     const reported = problemsOf(this.#accepted);
     return problemsOf(report).some((problem) => !reported.includes(problem));
   }
@@ -117,6 +124,16 @@ function problemsOf(report: Report): string[] {
     ...rollouts.map((each) => [each.problem, each.namespace, each.environment, each.id].join("\0")),
     ...failures.map((each) => [each.problem, each.namespace, each.key].join("\0")),
   ];
+}
+
+function predictionsOf(report: Report): string[] {
+  return (report.predicted_rejections ?? []).map((index) => JSON.stringify(report.rejected_rollouts?.[index]));
+}
+
+/** Returns true if a prediction in `known` has been withdrawn, or has become a failure. */
+function endsPrediction(report: Report, known: Report): boolean {
+  const predictions = predictionsOf(report);
+  return predictionsOf(known).some((each) => !predictions.includes(each));
 }
 
 function between(min: number, max: number): number {

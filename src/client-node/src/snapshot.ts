@@ -49,6 +49,8 @@ export interface RejectedRollout {
   readonly problem: string;
   /** Set if the candidate is valid on its own. Lists the keys of the candidates that are invalid together. */
   readonly combination?: readonly string[] | undefined;
+  /** Set if the candidate hasn't failed, and earlier renders only predict that it would. */
+  readonly isPredicted?: boolean;
 }
 
 /** @internal A rejected update, or the rejected rollouts of a valid update. */

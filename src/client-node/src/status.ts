@@ -26,7 +26,7 @@ function toStandardError(message: string): void {
 }
 
 type Part = typeof PARTS[number];
-type ProblemLists = Pick<Report, "rejected_rollouts" | "render_failures" | "withheld_secrets">;
+type ProblemLists = Pick<Report, "rejected_rollouts" | "predicted_rejections" | "render_failures" | "withheld_secrets">;
 
 export abstract class Status<T> {
   /** Callbacks to run when a revision is confirmed or the live config is closed. */
@@ -91,18 +91,22 @@ export abstract class Status<T> {
   /** Returns the lists of a client report. Empty lists are omitted. */
   protected problemLists(rejected: Iterable<RejectedRollout>): ProblemLists {
     const rollouts = new Map<string, NonNullable<Report["rejected_rollouts"]>[number]>();
-    for (const { candidate: { key, rollout }, problem } of rejected) {
+    // A candidate that is only predicted to fail for one tenant may have failed for another.
+    const failed = new Set<string>();
+    for (const { candidate: { key, rollout }, problem, isPredicted } of rejected) {
       const { layer, env: environment, rolloutId: id } = rollout;
       const name = `${layer}\0${environment}\0${key}\0${id}`;
-      if (rollouts.has(name)) continue;
+      if (!isPredicted) failed.add(name);
+      if (rollouts.has(name) || rollouts.size === ROLLOUTS_MAX) continue;
       rollouts.set(name, { namespace: layer || this.namespace, environment, key, id, problem });
-      if (rollouts.size === ROLLOUTS_MAX) break;
     }
+    const predicted = [...rollouts.keys()].flatMap((name, index) => (failed.has(name) ? [] : index));
     const failures = this.prompts.failures();
     const missing = this.secrets.missing().slice(0, WITHHELD_MAX);
     const withheld = missing.map(({ layer, key }) => ({ namespace: layer || this.namespace, key }));
     return {
       ...(rollouts.size > 0 && { rejected_rollouts: [...rollouts.values()] }),
+      ...(predicted.length > 0 && { predicted_rejections: predicted }),
       ...(failures.length > 0 && { render_failures: failures }),
       ...(withheld.length > 0 && { withheld_secrets: withheld }),
     };

@@ -129,8 +129,10 @@ test("predicts render failures for at most 4,096 prompts", async () => {
   const values = Object.fromEntries(Array.from({ length: 4097 }, (_, index) => [`p${index}`, "old"]));
   const live = await LiveConfig.start(values, "n", { logger: { warn() {}, info() {} } });
   for (const key of Object.keys(values)) live.prompt(key).text();
-  live.replaceValues({ ...values, "rollout/p4095": rollout("{{z}}"), "rollout/p4096": rollout("{{z}}") });
-  assert.deepEqual(["p4095", "p4096"].map((key) => live.prompt(key, "u").variant), ["base@2", "rollout@2"]);
+  live.replaceValues({ ...values, "rollout/p4096": rollout("{{z}}") });
+  assert.equal(live.lastError, undefined);
+  live.replaceValues({ ...values, "rollout/p4095": rollout("{{z}}") });
+  assert.match(live.lastError.message, /rollout\/p4095: missing value for variable z/);
 });
 
 test("predicts a render failure if the shared layers only parse with a tenant's values", async () => {

@@ -1,4 +1,4 @@
-"""Rejects a prompt's candidate before it is rendered, based on the variables of earlier renders.
+"""Predicts whether a prompt's candidate would fail to render, from the variables of earlier renders.
 
 Without this check, a rarely used prompt could complete its rollout without a single render.
 Requests record variable names from any thread, without a lock.
@@ -26,11 +26,13 @@ class _Usage:
     names: set[str]
     #: The tenant of the last render.
     tenant: str
+    #: Whether a chat prompt was rendered. A chat candidate can then replace a text prompt.
+    accepts_chat: bool = False
 
 
 class _Verdict(NamedTuple):
-    #: The stable entry, the candidate and the number of names that were checked.
-    inputs: tuple[Item, Candidate, int]
+    #: The stable entry, the candidate, the number of names that were checked and `accepts_chat`.
+    inputs: tuple[Item, Candidate, int, bool]
     error: Exception | None
 
 
@@ -44,19 +46,23 @@ class Predictions:
         self._verdicts: dict[Address, _Verdict] = {}
 
     def record(
-        self, tenant: str, prompt: tuple[str | None, str], values: Mapping[str, Any]
+        self, tenant: str, prompt: tuple[str | None, str], values: Mapping[str, Any], is_chat: bool
     ) -> None:
-        """Remembers the variable names of a successful render."""
+        """Remembers a successful render. No prediction for the rendered version survives that."""
         usage = self._usages.get(prompt)
         if usage is None and len(self._usages) >= PROMPTS_MAX:
             return
         if usage is not None:
             usage.tenant = tenant
-            if values.keys() <= usage.names or len(usage.names) > NAMES_MAX:
+            is_known = values.keys() <= usage.names and (usage.accepts_chat or not is_chat)
+            if is_known or len(usage.names) > NAMES_MAX:
                 return
         names = set(list(values)[: NAMES_MAX + 1])
         # Another thread may add the same prompt, and must never see it without its names.
-        self._usages.setdefault(prompt, _Usage(names, tenant)).names.update(names)
+        usage = self._usages.setdefault(prompt, _Usage(names, tenant, is_chat))
+        usage.names.update(names)
+        if is_chat:
+            usage.accepts_chat = True
         self._notify()
 
     def failures(self, table: Table[Any]) -> list[tuple[Candidate, Exception]]:
@@ -69,10 +75,10 @@ class Predictions:
             usage = self._usages.get((namespace if candidate.layer else None, key))
             if usage is None or len(usage.names) > NAMES_MAX:
                 continue
-            inputs = stable, candidate, len(usage.names)
+            inputs = stable, candidate, len(usage.names), usage.accepts_chat
             verdict = self._verdicts.get(candidate.address)
             if verdict is None or verdict.inputs != inputs:
-                verdict = _Verdict(inputs, _error(stable.value, candidate, usage.names.copy()))
+                verdict = _Verdict(inputs, _error(stable.value, candidate, usage))
             verdicts[candidate.address] = verdict
             # The shared layers may only parse together with a tenant's values.
             readers = tenant, usage.tenant
@@ -82,13 +88,15 @@ class Predictions:
         return failures
 
 
-def _error(stable: Any, candidate: Candidate, names: set[str]) -> Exception | None:
-    """Renders a candidate with `names`, after adding the names that the stable prompt requires."""
+def _error(stable: Any, candidate: Candidate, usage: _Usage) -> Exception | None:
+    """Renders a candidate with the supplied names, and those that the stable prompt requires."""
+    names = usage.names.copy()
 
     def render(value: Any) -> Exception | None:
+        as_text = isinstance(stable, str) and (isinstance(value, str) or not usage.accepts_chat)
         try:
             prompt = Prompt._of_entry({candidate.key: value}, "", candidate.key, None, None)
-            prompt._try_names(names, as_text=isinstance(stable, str))
+            prompt._try_names(names, as_text)
         except (ParseError, TypeError, RecursionError) as error:
             # A traceback would keep the live config alive.
             error.__context__ = None

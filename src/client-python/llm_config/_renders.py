@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -42,13 +42,13 @@ class Renders:
         # Each rejection is stored with the tenant that noticed it.
         self._rejected: dict[tuple[Address, int], tuple[str, RejectedRollout]] = {}
         self._predictions = Predictions(notify)
-        # Unlike the rejections above, these are withdrawn once a render supplies the variable.
+        # These candidates are still served, so that a successful render can disprove the prediction.
         self._predicted: dict[tuple[Address, int], RejectedRollout] = {}
         # By namespace, key and variant.
         self._failures: dict[tuple[str, str, str | None], _Failure] = {}
 
     def prompt(self, tenant: str, key: str, stable: Snapshot[Any], user: Snapshot[Any]) -> Prompt:
-        """Returns the prompt in the user's snapshot, unless it is a rejected candidate."""
+        """Returns the prompt in the user's snapshot, unless it is a candidate that has failed."""
         candidate = next((each for each in user._chosen if each.key == key), None)
         fail = partial(self._fail, tenant, key, stable)
         old = first = self._build(stable, key, fail)
@@ -63,7 +63,7 @@ class Renders:
             elif isinstance(new._value, str) and not isinstance(old._value, str):
                 reject(ParseError(f"{key}: {WRONG}"), True)
             else:
-                first, backup = (old, new) if self._is_rejected(candidate) else (new, old)
+                first, backup = (old, new) if self._has_failed(candidate) else (new, old)
                 first._backup = backup
         if isinstance(first, Prompt):
             if stable.source != "fallback":
@@ -84,11 +84,9 @@ class Renders:
         except ParseError as error:
             return detached(error)
 
-    def _is_rejected(self, candidate: Candidate) -> bool:
+    def _is_predicted(self, candidate: Candidate) -> bool:
         predicted = self._predicted.get(candidate.rollout)
-        if predicted is not None and predicted.candidate.value == candidate.value:
-            return True
-        return self._has_failed(candidate)
+        return predicted is not None and bool(predicted.candidate.value == candidate.value)
 
     def _has_failed(self, candidate: Candidate) -> bool:
         rejected = self._rejected.get(candidate.rollout)
@@ -104,7 +102,9 @@ class Renders:
         served: bool,
     ) -> None:
         # If the stable prompt fails too, the arguments are more likely wrong than the candidate.
-        if (served or not has_stable) and not self._has_failed(candidate):
+        # A predicted failure is the exception: the caller may pass only the candidate's variables.
+        is_at_fault = served or not has_stable or self._is_predicted(candidate)
+        if is_at_fault and not self._has_failed(candidate):
             self._rejected[candidate.rollout] = tenant, _rejection(candidate, error, revision)
             self._notify()
 
@@ -132,7 +132,9 @@ class Renders:
             else:
                 self._rejected.pop(rollout, None)
         self._predicted = predicted = {
-            candidate.rollout: _rejection(candidate, error, table.revision)
+            candidate.rollout: replace(
+                _rejection(candidate, error, table.revision), is_predicted=True
+            )
             for candidate, error in self._predictions.failures(table)
             if not self._has_failed(candidate)
         }

@@ -71,12 +71,16 @@ def report_of(
 
 
 def problem_lists(
-    rejections: Iterable[RejectedRollout],
+    rejections: list[RejectedRollout],
     render_failures: list[dict[str, Any]],
     withheld: Iterable[Address],
 ) -> dict[str, Any]:
     """Builds the optional lists of a report."""
-    unique = sorted({each.candidate.rollout: each for each in rejections}.items())
+    unique = {each.candidate.rollout: each for each in rejections}
+    listed = sorted(unique.items())[:REJECTED_ROLLOUTS_MAX]
+    # A candidate that is only predicted to fail for one tenant may have failed for another.
+    failed = {each.candidate.rollout for each in rejections if not each.is_predicted}
+    predicted = [index for index, (rollout, _) in enumerate(listed) if rollout not in failed]
     rollouts: list[dict[str, Any]] = [
         {
             "namespace": namespace,
@@ -85,14 +89,15 @@ def problem_lists(
             "id": rollout_id,
             "problem": rejection.problem,
         }
-        for ((namespace, env, _), rollout_id), rejection in unique[:REJECTED_ROLLOUTS_MAX]
+        for ((namespace, env, _), rollout_id), rejection in listed
     ]
     for item in (*rollouts, *render_failures):
         item["problem"] = truncate(item["problem"], PROBLEM_BYTES_MAX)
     names = sorted((namespace, key) for namespace, _, key in withheld)[:WITHHELD_SECRETS_MAX]
     secrets = [{"namespace": namespace, "key": key} for namespace, key in names]
-    lists = {
+    lists: dict[str, list[Any]] = {
         "rejected_rollouts": rollouts,
+        "predicted_rejections": predicted,
         "render_failures": render_failures,
         "withheld_secrets": secrets,
     }
@@ -165,7 +170,7 @@ class Reporter:
             self._woken.set()
 
     def problem_found(self) -> None:
-        """Like `changed`, but looks for a newly rejected rollout immediately."""
+        """Like `changed`, but looks for a changed rejection or prediction immediately."""
         self.changed()
         self._is_urgent = True
         self._woken.set()
@@ -193,7 +198,7 @@ class Reporter:
         self._woken.set()
         now = anyio.current_time()
         report = self._report() or {}
-        if _schedule.has_new_problem(report, self._accepted):
+        if self._needs_flush(report):
             self._scope.deadline = now + IN_FLIGHT_TIMEOUT
             deadline = now + FLUSH_TIMEOUT
         else:
@@ -204,10 +209,17 @@ class Reporter:
                 await self._ended.wait()
         _reporting.set(True)
         with anyio.CancelScope(shield=True, deadline=deadline):
-            if _schedule.has_new_problem(report, self._accepted):
+            if self._needs_flush(report):
                 await self._flush(report, deadline)
             if self._accepted_by is not None:
                 await self._send("DELETE", self._accepted_by)
+
+    def _needs_flush(self, report: Mapping[str, Any]) -> bool:
+        """The cluster keeps an exited client's rejections, so an outdated prediction counts too."""
+        has_new_problem = _schedule.has_new_problem(report, self._accepted)
+        # A node may have received the last report, even if its response hasn't arrived.
+        known = self._accepted, self._schedule.sent
+        return has_new_problem or any(_schedule.ends_prediction(report, each) for each in known)
 
     async def _flush(self, report: Mapping[str, Any], deadline: float) -> None:
         """Sends the last report to one node after another, until a node accepts or denies it."""

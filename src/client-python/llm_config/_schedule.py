@@ -35,6 +35,16 @@ def has_new_problem(report: Mapping[str, Any], known: Mapping[str, Any]) -> bool
     return any(problem for _, problem in _problems(report) - _problems(known))
 
 
+def _predictions(report: Mapping[str, Any]) -> list[Any]:
+    return [report["rejected_rollouts"][index] for index in report.get("predicted_rejections", ())]
+
+
+def ends_prediction(report: Mapping[str, Any], known: Mapping[str, Any]) -> bool:
+    """Returns whether a prediction in `known` has been withdrawn, or has become a failure."""
+    predictions = _predictions(report)
+    return any(each not in predictions for each in _predictions(known))
+
+
 def is_retryable(status: int | None) -> bool:
     """Returns whether another attempt can succeed. `status` is None if there was no response."""
     return status is None or status == 429 or status >= 500
@@ -48,7 +58,8 @@ class Schedule:
         self._for_change = math.inf
         self._for_rejection = math.inf
         self._last_for_change = -math.inf
-        self._sent: Mapping[str, Any] = {"revision": 0}
+        #: The last report, whether or not a node has accepted it.
+        self.sent: Mapping[str, Any] = {"revision": 0}
         #: The revision for which a node has requested a report.
         self.requested_revision = 0
         self._has_failed = False
@@ -65,15 +76,17 @@ class Schedule:
 
         If only the revision changed, it waits for the next regular report unless a node has
         requested it. A newly rejected rollout never waits, because the cluster must pause it.
+        Neither does the end of a prediction, which decides whether the rollout can continue.
         """
-        problems, sent_problems = _problems(report), _problems(self._sent)
-        sent_rollouts = self._sent.get("rejected_rollouts", ())
+        problems, sent_problems = _problems(report), _problems(self.sent)
+        sent_rollouts = self.sent.get("rejected_rollouts", ())
         is_new = any(each not in sent_rollouts for each in report.get("rejected_rollouts", ()))
-        if is_new or any(problem.startswith(PREFIX) for _, problem in problems - sent_problems):
+        is_new |= any(problem.startswith(PREFIX) for _, problem in problems - sent_problems)
+        if is_new or ends_prediction(report, self.sent):
             self._for_rejection = min(self._for_rejection, now)
-        is_requested = self._sent["revision"] < self.requested_revision
+        is_requested = self.sent["revision"] < self.requested_revision
         ignored = {} if is_requested else {"revision": None, "rejections": None}
-        differs = problems != sent_problems or {**report, **ignored} != {**self._sent, **ignored}
+        differs = problems != sent_problems or {**report, **ignored} != {**self.sent, **ignored}
         if differs and self._for_change == math.inf:
             soon = now + random.uniform(*CHANGE_DELAY)
             self._for_change = max(soon, self._last_for_change + CHANGE_GAP)
@@ -86,7 +99,7 @@ class Schedule:
         """Records that `report` is being sent."""
         if self._for_change <= now:
             self._last_for_change = now
-        self._sent, self._for_change, self._for_rejection = report, math.inf, math.inf
+        self.sent, self._for_change, self._for_rejection = report, math.inf, math.inf
 
     def accepted(self, now: float, interval: float) -> None:
         """Schedules the next report after `interval`. The server has already added jitter."""

@@ -82,6 +82,8 @@ class RejectedRollout(Rejection):
     """A candidate that fails to parse or render."""
 
     candidate: Candidate
+    #: Whether the candidate hasn't failed, and earlier renders only predict that it would.
+    is_predicted: bool = False
 
 
 #: The rejections of each parsed candidate (empty if it is valid) and of each invalid combination.

@@ -83,8 +83,8 @@ class Prompt:
     _backup: Prompt | None = None
     #: Receives a render error, and whether the other version was served instead.
     _on_failure: Callable[[Exception, bool], None] | None = None
-    #: Receives the variables of a successful render.
-    _on_success: Callable[[Mapping[str, Any]], None] | None = None
+    #: Receives the variables of a successful render, and whether it rendered a chat prompt.
+    _on_success: Callable[[Mapping[str, Any], bool], None] | None = None
 
     def __init__(self, value: Mapping[str, Any]) -> None:
         key = PARSED.get({}).get(id(value)) or getattr(value, "entry", "")
@@ -211,7 +211,7 @@ class Prompt:
             first._backup = None
             vars(self).update({**vars(prompt), "_backup": first})
         if self._on_success is not None:
-            self._on_success(values)
+            self._on_success(values, not isinstance(prompt._value, str))
         return result
 
     def _try_names(self, names: Iterable[str], as_text: bool) -> None:

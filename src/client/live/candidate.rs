@@ -36,6 +36,8 @@ pub(super) struct Rejected {
     pub(super) problem: Problem,
     /// The problem as it is reported to the cluster.
     pub(super) text: String,
+    /// Whether the candidate hasn't failed, and earlier renders only predict that it would.
+    pub(super) is_predicted: bool,
 }
 
 impl Rejected {
@@ -49,7 +51,13 @@ impl Rejected {
         let key = entry.key.clone();
         let error = Error::Deserialize { namespace: layers.into(), key, path: ".".into(), reason };
         let problem = Problem { error, revision };
-        Self { entry: Arc::clone(entry), layers: layers.to_owned(), problem, text }
+        Self {
+            entry: Arc::clone(entry),
+            layers: layers.to_owned(),
+            problem,
+            text,
+            is_predicted: false,
+        }
     }
 }
 
@@ -91,6 +99,7 @@ impl<T> Candidate<T> {
             layers: resolved.namespace.clone(),
             problem,
             text,
+            is_predicted: false,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Remembers the failures that only the application's requests can find: prompts that don't render,
 //! and candidates that are invalid in combination. They outlive unrelated updates.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
@@ -125,12 +126,27 @@ impl Failures {
 
     /// Returns a report that has only the rejected rollouts and the render failures.
     pub(super) fn report<'r>(&self, rejected: impl Iterator<Item = &'r Rejected>) -> Report {
-        let mut seen = std::collections::HashSet::new();
-        let rejected = rejected.filter(|item| {
+        let mut listed = Vec::new();
+        let mut positions = HashMap::new();
+        let mut predicted_rejections = Vec::new();
+        for item in rejected.filter(|item| item.entry.source != FALLBACK) {
             let ResolvedValue { namespace, source, key, rollout_id, .. } = &*item.entry;
-            source != FALLBACK && seen.insert((namespace, source, key, rollout_id))
-        });
-        let rollouts = rejected.take(ROLLOUTS_MAX).map(|item| v1::RejectedRollout {
+            let rollout = (namespace, source, key, rollout_id);
+            if let Some(position) = positions.get(&rollout) {
+                // A candidate that is only predicted to fail for one tenant may have failed for another.
+                if !item.is_predicted {
+                    predicted_rejections.retain(|predicted| predicted != position);
+                }
+            } else if listed.len() < ROLLOUTS_MAX {
+                let position = u32::try_from(listed.len()).unwrap_or(u32::MAX);
+                positions.insert(rollout, position);
+                listed.push(item);
+                if item.is_predicted {
+                    predicted_rejections.push(position);
+                }
+            }
+        }
+        let rollouts = listed.into_iter().map(|item| v1::RejectedRollout {
             namespace: layer_of(&item.entry, &item.layers).to_owned(),
             environment: item.entry.source.clone(),
             key: item.entry.key[PREFIX.len()..].to_owned(),
@@ -144,6 +160,7 @@ impl Failures {
         };
         Report {
             rejected_rollouts: rollouts.collect(),
+            predicted_rejections,
             render_failures: self.read().renders.iter().map(render_failure).collect(),
             ..Default::default()
         }

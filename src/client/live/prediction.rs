@@ -1,11 +1,11 @@
-//! Rejects a candidate prompt before it is rendered, if earlier renders show that it would fail. A
-//! rarely used prompt could otherwise complete its rollout without a single render.
+//! Predicts from earlier renders whether a candidate prompt would fail. A rarely used prompt could
+//! otherwise complete its rollout without a single render.
 //!
-//! Verdicts are derived from the variable names on each use, so a verdict is withdrawn as soon as a
-//! render supplies the missing variable.
+//! A prediction is reported, but the candidate is still served. Verdicts are derived on each use, so
+//! a verdict is withdrawn as soon as a render supplies the missing variable.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use llm_config_values::template::{Problem, Prompt, Required, required_by_text};
 use serde_json::Value;
@@ -25,28 +25,47 @@ pub(super) struct Predictor(RwLock<Supplied>);
 
 #[derive(Default)]
 struct Supplied {
-    /// The names by key and layer. A set stops growing once it exceeds [`NAMES_MAX`].
-    names: HashMap<String, HashMap<String, HashSet<String>>>,
+    /// By key and layer.
+    usages: HashMap<String, HashMap<String, Usage>>,
     prompts: usize,
 }
 
-/// The variables that only a candidate requires, or the reason that it can never be rendered.
-pub(super) type Requirements = Result<Vec<Required>, String>;
+#[derive(Default)]
+struct Usage {
+    /// Stops growing once it exceeds [`NAMES_MAX`].
+    names: HashSet<String>,
+    /// Whether a chat prompt was rendered. A chat candidate can then replace a text prompt.
+    accepts_chat: bool,
+}
+
+/// What a candidate needs from the application, beyond what the stable prompt needs.
+pub(super) struct Requirements {
+    needs_chat: bool,
+    /// The additional variables, or the reason that the candidate can never be rendered.
+    variables: Result<Vec<Required>, String>,
+}
 
 impl Predictor {
     /// Records a successful render. Returns whether a verdict may have changed.
-    pub(super) fn record(&self, key: &str, layer: &str, values: &BTreeMap<String, Value>) -> bool {
-        if !self.read().is_new(key, layer, values) {
+    pub(super) fn record(
+        &self,
+        key: &str,
+        layer: &str,
+        values: &BTreeMap<String, Value>,
+        is_chat: bool,
+    ) -> bool {
+        if !self.read().is_new(key, layer, values, is_chat) {
             return false;
         }
         let supplied = &mut *self.0.write().unwrap_or_else(PoisonError::into_inner);
         // Another thread may have reached a limit in the meantime.
-        if !supplied.is_new(key, layer, values) {
+        if !supplied.is_new(key, layer, values, is_chat) {
             return false;
         }
-        let layers = supplied.names.entry(key.to_owned()).or_default();
+        let layers = supplied.usages.entry(key.to_owned()).or_default();
         supplied.prompts += usize::from(!layers.contains_key(layer));
-        let names = layers.entry(layer.to_owned()).or_default();
+        let Usage { names, accepts_chat } = layers.entry(layer.to_owned()).or_default();
+        *accepts_chat |= is_chat;
         for name in values.keys() {
             if names.len() <= NAMES_MAX {
                 names.insert(name.clone());
@@ -57,22 +76,27 @@ impl Predictor {
 
     /// Returns whether the prompt at `key` has been rendered in any layer.
     pub(super) fn has_rendered(&self, key: &str) -> bool {
-        self.read().names.contains_key(key)
+        self.read().usages.contains_key(key)
     }
 
-    /// Returns the problem that rendering the candidate would cause.
-    pub(super) fn verdict<T>(
+    /// Returns the problem that rendering the candidate would cause. `cache` belongs to the candidate.
+    pub(super) fn verdict(
         &self,
         stable: &ResolvedValue,
-        candidate: &Candidate<T>,
+        candidate: &[u8],
+        cache: &OnceLock<Requirements>,
         layers: &str,
     ) -> Option<String> {
         let supplied = self.read();
-        let names = supplied.get(&stable.key, layer_of(stable, layers))?;
+        let Usage { names, accepts_chat } = supplied.get(&stable.key, layer_of(stable, layers))?;
         if names.len() > NAMES_MAX {
             return None;
         }
-        match candidate.requirements.get_or_init(|| requirements(&stable.value, &candidate.value)) {
+        let requirements = cache.get_or_init(|| requirements(&stable.value, candidate));
+        if requirements.needs_chat && !accepts_chat {
+            return Some(NOT_TEXT.to_owned());
+        }
+        match &requirements.variables {
             Ok(required) => {
                 let missing = required.iter().find(|variable| !names.contains(&variable.name))?;
                 Some(describe(&missing.problem))
@@ -87,15 +111,23 @@ impl Predictor {
 }
 
 impl Supplied {
-    fn get(&self, key: &str, layer: &str) -> Option<&HashSet<String>> {
-        self.names.get(key)?.get(layer)
+    fn get(&self, key: &str, layer: &str) -> Option<&Usage> {
+        self.usages.get(key)?.get(layer)
     }
 
-    /// Returns whether a render adds a prompt or a name that there is room for.
-    fn is_new(&self, key: &str, layer: &str, values: &BTreeMap<String, Value>) -> bool {
+    /// Returns whether a render adds a prompt, a name or a kind that there is room for.
+    fn is_new(
+        &self,
+        key: &str,
+        layer: &str,
+        values: &BTreeMap<String, Value>,
+        is_chat: bool,
+    ) -> bool {
         match self.get(key, layer) {
-            Some(names) => {
-                names.len() <= NAMES_MAX && values.keys().any(|name| !names.contains(name))
+            Some(Usage { names, accepts_chat }) => {
+                let is_first_chat = is_chat && !accepts_chat;
+                let has_new_name = values.keys().any(|name| !names.contains(name));
+                names.len() <= NAMES_MAX && (is_first_chat || has_new_name)
             }
             None => self.prompts < PROMPTS_MAX,
         }
@@ -110,16 +142,14 @@ impl Context {
         candidate: &Candidate<T>,
         resolved: &Values,
     ) -> Option<Rejected> {
-        let reason = self.predictor.verdict(stable, candidate, &resolved.namespace)?;
-        if self.failures.has_failed_to_render(&candidate.entry) {
+        let Candidate { entry, value, requirements, .. } = candidate;
+        let reason = self.predictor.verdict(stable, value, requirements, &resolved.namespace)?;
+        if self.failures.has_failed_to_render(entry) {
             return None;
         }
-        Some(Rejected::unrenderable(
-            &candidate.entry,
-            &resolved.namespace,
-            resolved.revision,
-            reason,
-        ))
+        let rejected =
+            Rejected::unrenderable(entry, &resolved.namespace, resolved.revision, reason);
+        Some(Rejected { is_predicted: true, ..rejected })
     }
 
     /// Like [`Context::predict`], but for all candidates in values that haven't been deserialized.
@@ -153,10 +183,17 @@ impl Template {
 
 fn requirements(stable: &[u8], candidate: &[u8]) -> Requirements {
     // Earlier renders say nothing about an entry that is no longer a prompt.
-    let Some(stable) = Template::parse(stable) else { return Ok(Vec::new()) };
-    let mut required = match (&stable, Template::parse(candidate)) {
+    let Some(stable) = Template::parse(stable) else {
+        return Requirements { needs_chat: false, variables: Ok(Vec::new()) };
+    };
+    let candidate = Template::parse(candidate);
+    let needs_chat = matches!((&stable, &candidate), (Template::Text(_), Some(Template::Chat(_))));
+    Requirements { needs_chat, variables: new_variables(&stable, candidate) }
+}
+
+fn new_variables(stable: &Template, candidate: Option<Template>) -> Result<Vec<Required>, String> {
+    let mut required = match (stable, candidate) {
         (_, None) | (Template::Chat(_), Some(Template::Text(_))) => Err(NOT_A_PROMPT.to_owned()),
-        (Template::Text(_), Some(Template::Chat(_))) => Err(NOT_TEXT.to_owned()),
         (_, Some(candidate)) => candidate.required().map_err(|problem| describe(&problem)),
     }?;
     let shared = stable.required().unwrap_or_default();
@@ -173,7 +210,12 @@ mod tests {
     fn prompt_limit_only_excludes_new_prompts() {
         let predictor = Predictor::default();
         let record = |layer: usize, name: &str| {
-            predictor.record("p", &layer.to_string(), &[(name.to_owned(), Value::Null)].into())
+            predictor.record(
+                "p",
+                &layer.to_string(),
+                &[(name.to_owned(), Value::Null)].into(),
+                true,
+            )
         };
         assert!((0..PROMPTS_MAX).all(|layer| record(layer, "a")));
         assert!(!record(PROMPTS_MAX, "a"));

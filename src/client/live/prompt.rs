@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use llm_config_values::template::{Parts, Problem, Prompt, render_text};
 use serde_json::Value;
 
@@ -46,7 +47,7 @@ pub struct LivePrompt {
 pub(super) enum Order {
     StableOnly,
     CandidateFirst,
-    /// The rollout is rejected, but some callers may pass only the candidate's variables.
+    /// The candidate has failed, but some callers may pass only the candidate's variables.
     StableFirst,
 }
 
@@ -58,7 +59,8 @@ struct Recorder {
     stable: Arc<ResolvedValue>,
     layers: String,
     revision: u64,
-    is_candidate: bool,
+    /// The candidate's value, or `None` for a stable prompt.
+    candidate: Option<Bytes>,
     /// Stops a prompt that outlives its rollout from rejecting it repeatedly.
     has_rejected: AtomicBool,
 }
@@ -139,27 +141,39 @@ impl LivePrompt {
         let values = values.into_iter().map(|(name, value)| (name.into(), value)).collect();
         let problem = match render(self, &values) {
             Ok(request) => {
-                self.recorder.record_success(&values);
+                self.record_success(&values);
                 return Ok((request, self));
             }
             Err(problem) => problem,
         };
-        let is_candidate = self.recorder.is_candidate;
+        let is_candidate = self.recorder.candidate.is_some();
         match self.backup.as_deref().map(|backup| (backup, render(backup, &values))) {
             Some((backup, Ok(request))) => {
                 if is_candidate {
                     self.recorder.record(describe(&problem));
                 }
-                backup.recorder.record_success(&values);
+                backup.record_success(&values);
                 return Ok((request, backup));
             }
-            // The stable prompt fails too, so the rollout isn't the cause.
-            Some((stable, Err(problem))) if is_candidate => {
-                stable.recorder.record(describe(&problem))
+            // The stable prompt fails too, so the arguments are more likely wrong than the candidate.
+            // A predicted failure is the exception: the caller may pass only the candidate's variables.
+            Some((stable, Err(stable_problem))) if is_candidate => {
+                if self.recorder.is_predicted_to_fail() {
+                    self.recorder.record(describe(&problem));
+                }
+                stable.recorder.record(describe(&stable_problem));
             }
             _ => self.recorder.record(describe(&problem)),
         }
         Err(problem)
+    }
+
+    fn record_success(&self, values: &BTreeMap<String, Value>) {
+        let Recorder { context, stable, layers, .. } = &*self.recorder;
+        let is_chat = !self.is_text();
+        if context.predictor.record(&stable.key, layer_of(stable, layers), values, is_chat) {
+            context.failures.request_check();
+        }
     }
 
     fn with_backup(self, backup: Option<Self>) -> Self {
@@ -185,16 +199,15 @@ pub(super) fn describe(problem: &Problem) -> String {
 }
 
 impl Recorder {
-    fn record_success(&self, values: &BTreeMap<String, Value>) {
-        let Self { context, stable, layers, .. } = self;
-        if context.predictor.record(&stable.key, layer_of(stable, layers), values) {
-            context.failures.request_check();
-        }
+    fn is_predicted_to_fail(&self) -> bool {
+        let Self { context, stable, layers, candidate, .. } = self;
+        let Some(candidate) = candidate else { return false };
+        context.predictor.verdict(stable, candidate, &OnceLock::new(), layers).is_some()
     }
 
     fn record(&self, reason: String) {
         let Self { context, entry, layers, revision, .. } = self;
-        if !self.is_candidate {
+        if self.candidate.is_none() {
             let reason = if entry.secret { "failed to render a secret".to_owned() } else { reason };
             context.failures.fail(entry, layers, reason);
         } else if !self.has_rejected.swap(true, Ordering::AcqRel) {
@@ -229,7 +242,9 @@ impl<T> Rollouts<T> {
         let candidate = user.and_then(|user| self.candidate_for(user, key));
         let order = match candidate {
             None => Order::StableOnly,
-            Some(new) if self.is_unrenderable(stable, new) => Order::StableFirst,
+            Some(new) if self.context.failures.has_failed_to_render(&new.entry) => {
+                Order::StableFirst
+            }
             Some(_) => Order::CandidateFirst,
         };
         let cache_key = (Arc::as_ptr(stable).addr(), order);
@@ -275,13 +290,6 @@ impl<T> Rollouts<T> {
         fallbacks.iter().find(|prompt| is_own_layer(&prompt.namespace))
     }
 
-    fn is_unrenderable(&self, stable: &ResolvedValue, candidate: &Candidate<T>) -> bool {
-        let Context { failures, predictor, .. } = &*self.context;
-        let layers = &self.resolution.resolved.namespace;
-        failures.has_failed_to_render(&candidate.entry)
-            || !self.is_outdated && predictor.verdict(stable, candidate, layers).is_some()
-    }
-
     fn parse_prompt(
         &self,
         stable: &Arc<ResolvedValue>,
@@ -317,7 +325,7 @@ impl<T> Rollouts<T> {
             stable: Arc::clone(stable),
             layers: self.resolution.resolved.namespace.clone(),
             revision: self.resolution.resolved.revision,
-            is_candidate: candidate.is_some(),
+            candidate: candidate.map(|candidate| candidate.value.clone()),
             has_rejected: AtomicBool::new(false),
         }
     }

@@ -40,8 +40,6 @@ pub(super) struct Rollouts<T> {
     pub(super) candidates: Vec<Candidate<T>>,
     /// Whether all candidates have been validated before, with the same values.
     pub(super) is_known_valid: bool,
-    /// Whether these are a blocked tenant's last valid values, whose rollouts may have ended.
-    pub(super) is_outdated: bool,
     has_logged: AtomicBool,
     cache: Mutex<Cache<T>>,
     /// [`Config::status`] validates candidates, but has no bound on `T`.
@@ -76,7 +74,6 @@ impl<T: DeserializeOwned> Rollouts<T> {
             origins: OnceLock::new(),
             candidates,
             is_known_valid: false,
-            is_outdated: false,
             has_logged: AtomicBool::new(false),
             cache: Mutex::new(Cache { configs, combinations, prompts }),
             decode: decode_namespace,

@@ -30,10 +30,14 @@ pub(super) async fn send(
         rejected_rollouts: report.rejected_rollouts,
         render_failures: report.render_failures,
     };
-    if report.sync_error.is_some() || !report.withheld_secrets.is_empty() {
+    let needs_status = report.sync_error.is_some()
+        || !report.withheld_secrets.is_empty()
+        || !report.predicted_rejections.is_empty();
+    if needs_status {
         let mut message = v1::ReportStatusRequest::default();
         message.problems = Some(problems.clone());
         message.withheld_secrets = report.withheld_secrets;
+        message.predicted_rejections = report.predicted_rejections;
         message.sync_error = report.sync_error.unwrap_or_default();
         match reports(link.clone()).report_status(request().map(|()| message)).await {
             Err(status) if status.code() == Code::Unimplemented => {}

@@ -24,13 +24,18 @@ impl Reporter {
         async move { registration.end().await }
     }
 
-    /// If `report` has failures, blocks until a node has accepted it and has deregistered the
-    /// client. A failing client that stays registered would block `rollout resume` and `--wait`.
+    /// If `report` has failures or ends a prediction, blocks until a node has accepted it and has
+    /// deregistered the client. A failing client that stays registered would block `rollout resume`
+    /// and `--wait`, and the cluster keeps the rejections of a client that has exited.
     pub(crate) fn flush(&self, report: Report) {
-        if report.has_same_failures(&Report::default()) {
-            return;
+        let ends_prediction = {
+            let state = self.state();
+            // A node may have received the last report, even if its response hasn't arrived.
+            report.ends_prediction(&state.delivered) || report.ends_prediction(&state.schedule.sent)
+        };
+        if ends_prediction || !report.has_same_failures(&Report::default()) {
+            block_on(self.depart(report, ends_prediction));
         }
-        block_on(self.depart(report));
     }
 
     /// Blocks until the client is deregistered.
@@ -43,12 +48,13 @@ impl Reporter {
         Registration { client: self.client.clone(), id: self.identity.id.clone(), node }
     }
 
-    async fn depart(&self, report: Report) {
+    async fn depart(&self, report: Report, ends_prediction: bool) {
         // A config and its runtime can both stop, but only the first of them may wait.
+        self.state().schedule.sending(Instant::now(), report.clone());
         let delivered = std::mem::replace(&mut self.state().delivered, report.clone());
         let previous = self.state().node.take();
         let mut current = None;
-        if !report.has_same_failures(&delivered) {
+        if ends_prediction || !report.has_same_failures(&delivered) {
             current = self.deliver(&report, previous.clone()).await;
         }
         let current = current.filter(|node| previous.as_ref() != Some(node));

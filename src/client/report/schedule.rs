@@ -26,6 +26,8 @@ pub(crate) struct Report {
     pub(crate) problem: Option<(String, u64)>,
     pub(crate) rejections: Vec<v1::TenantRejection>,
     pub(crate) rejected_rollouts: Vec<v1::RejectedRollout>,
+    /// The positions in `rejected_rollouts` of the candidates that are only predicted to fail.
+    pub(crate) predicted_rejections: Vec<u32>,
     pub(crate) render_failures: Vec<v1::RenderFailure>,
     pub(crate) withheld_secrets: Vec<v1::WithheldSecret>,
     pub(crate) sync_error: Option<String>,
@@ -36,6 +38,7 @@ impl Report {
     pub(super) fn has_same_failures(&self, other: &Self) -> bool {
         self.problems() == other.problems()
             && self.rejected_rollouts == other.rejected_rollouts
+            && self.predicted_rejections == other.predicted_rejections
             && self.render_failures == other.render_failures
     }
 
@@ -44,6 +47,16 @@ impl Report {
         let own = self.problem.iter().map(|(text, _)| (None, &**text));
         own.chain(self.rejections.iter().map(|item| (Some(&*item.tenant), &*item.problem)))
             .collect()
+    }
+
+    fn predictions(&self) -> impl Iterator<Item = &v1::RejectedRollout> {
+        let positions = self.predicted_rejections.iter();
+        positions.filter_map(|position| self.rejected_rollouts.get(*position as usize))
+    }
+
+    /// Returns whether a prediction in `known` has been withdrawn, or has become a failure.
+    pub(super) fn ends_prediction(&self, known: &Self) -> bool {
+        known.predictions().any(|old| self.predictions().all(|new| new != old))
     }
 
     fn rejects_new_rollout(&self, sent: &Self) -> bool {
@@ -64,7 +77,8 @@ pub(super) struct Schedule {
     next_early: Instant,
     /// The time of a report that doesn't wait for a backoff.
     urgent: Option<Instant>,
-    sent: Report,
+    /// The last report, whether or not a node has accepted it.
+    pub(super) sent: Report,
     has_failed: bool,
     backoff: Duration,
 }
@@ -93,8 +107,9 @@ impl Schedule {
     /// if a node has requested it.
     pub(super) fn changed(&mut self, now: Instant, report: &Report) {
         let sent = &self.sent;
-        // The rollout's timer keeps running until a node receives the report.
-        if report.rejects_new_rollout(sent) {
+        // The rollout's timer keeps running until a node receives the report. The end of a prediction
+        // decides whether a paused rollout can continue.
+        if report.rejects_new_rollout(sent) || report.ends_prediction(sent) {
             self.urgent.get_or_insert(now);
         }
         let is_requested = sent.revision < self.requested_revision;

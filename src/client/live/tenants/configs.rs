@@ -52,14 +52,6 @@ struct Sweep {
     clock: u64,
 }
 
-/// What is known about a version before it is deserialized.
-#[derive(Clone, Copy, PartialEq)]
-enum Standing {
-    Unchecked,
-    Valid,
-    Outdated,
-}
-
 #[derive(Clone, Default)]
 pub(super) struct Rejection {
     /// Set if the stable values are invalid, with the revision of the values being served.
@@ -342,15 +334,14 @@ impl<T: DeserializeOwned> Configs<T> {
         let tenant = &store.tenants[name];
         let (current, fallbacks) = (store.current(tenant), store.fallbacks(tenant));
         let is_known_valid = store.is_swept(name) && !rejections.contains_key(name);
-        let standing = if is_known_valid { Standing::Valid } else { Standing::Unchecked };
         let reloaded = (tenant.checked_at < Some(store.loaded_at)).then_some(&current);
         drop(state);
 
         let mut blocked = None;
-        let served = self.parse(name, current.clone(), standing).or_else(|error| {
+        let served = self.parse(name, current.clone(), is_known_valid).or_else(|error| {
             let served = fallbacks.into_iter().find_map(|mut old| {
                 old.aborted.extend(self.aborted(name, &old, &deletions, reloaded));
-                self.parse(name, old, Standing::Outdated).ok()
+                self.parse(name, old, false).ok()
             });
             // The shared layers can be incomplete by design, if every tenant sets some key.
             if name != DEFAULT || served.is_some() {
@@ -401,12 +392,11 @@ impl<T: DeserializeOwned> Configs<T> {
         &self,
         name: &str,
         version: Version,
-        standing: Standing,
+        is_known_valid: bool,
     ) -> Result<(Version, Parsed<T>), Error> {
         let mut rollouts =
             Rollouts::new(Arc::new(self.scope.resolve(name, &version)), &self.context);
-        rollouts.is_known_valid = standing == Standing::Valid;
-        rollouts.is_outdated = standing == Standing::Outdated;
+        rollouts.is_known_valid = is_known_valid;
         let value = rollouts.stable()?;
         let (rollouts, revision) = (Arc::new(rollouts), version.revision);
         Ok((version, Parsed { value, rollouts, revision, selected: Vec::new() }))

@@ -61,10 +61,19 @@ fn report(json: &Value) -> Report {
         problem: unquoted(&item["problem"]),
         revision: item["revision"].as_u64().unwrap(),
     };
+    let rollout = |item: &Value| v1::RejectedRollout {
+        key: unquoted(&item["key"]),
+        problem: unquoted(&item["problem"]),
+        ..Default::default()
+    };
+    let position = |item: &Value| u32::try_from(item.as_u64().unwrap()).unwrap();
+    let list = |name: &str| json[name].as_array().into_iter().flatten();
     Report {
         revision: json["revision"].as_u64().unwrap(),
         problem: json.get("problem").map(|text| (unquoted(text), refused_revision)),
-        rejections: json["rejections"].as_array().into_iter().flatten().map(rejection).collect(),
+        rejections: list("rejections").map(rejection).collect(),
+        rejected_rollouts: list("rejected_rollouts").map(rollout).collect(),
+        predicted_rejections: list("predicted_rejections").map(position).collect(),
         sync_error: json.get("sync_error").map(unquoted),
         ..Report::default()
     }

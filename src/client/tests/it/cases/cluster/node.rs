@@ -216,6 +216,7 @@ impl Node {
             "withheld_secrets": withheld_secrets(&status.withheld_secrets),
             "rejections": objects!(rejections: tenant, problem, revision),
             "rejected_rollouts": objects!(rejected_rollouts: namespace, environment, key, id, problem),
+            "predicted_rejections": status.predicted_rejections,
             "render_failures": objects!(render_failures: namespace, key, problem),
         }));
         body.insert("revision".to_owned(), report.revision.into());
