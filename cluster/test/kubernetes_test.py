@@ -108,6 +108,14 @@ def render(values, *extra_args, chart=CHART):
     return [document for document in yaml.safe_load_all(result.stdout) if document]
 
 
+def install_notes(values: str) -> str:
+    command = [os.environ["HELM"], "install", "other", str(CHART), "--dry-run=client", "--set", values]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    if result.returncode != 0:
+        raise AssertionError(result.stderr)
+    return result.stdout.split("NOTES:")[1]
+
+
 def find_one(documents, kind, name=None):
     matches = [d for d in documents if d["kind"] == kind and name in (None, d["metadata"]["name"])]
     assert len(matches) == 1, f"expected one {kind} named {name}, got {len(matches)}"
@@ -665,14 +673,30 @@ class Upgrades(unittest.TestCase):
 
 class Values(unittest.TestCase):
     def test_install_notes(self):
-        command = [os.environ["HELM"], "install", "other", str(CHART), "--dry-run=client", "--set"]
         cases = {"replicas=3": (0, 0), "bootstrap.enabled=false": (1, 0), "restore.file=a.backup,restore.token=t": (0, 3)}
         for values, expected in cases.items():
-            result = subprocess.run([*command, values], capture_output=True, text=True, timeout=60)
-            self.assertEqual(result.returncode, 0, result.stderr)
-            notes = result.stdout.split("NOTES:")[1]
+            notes = install_notes(values)
             self.assertEqual((notes.count("llm-config-manager bootstrap"), notes.count("-c restore")), expected)
             self.assertIn("resources.requests.memory=2Gi", notes)
+
+    def test_notes_warn_about_the_old_daily_schedule(self) -> None:
+        s3, daily = "backup.s3.url=s3://bucket/prefix", "backup.schedule=17 2 * * *"
+        for values, warns in [
+            ([s3, daily], True),
+            ([s3], False),
+            ([daily], False),
+            ([s3, "backup.schedule=18 2 * * *"], False),
+            ([s3, daily, "backup.enabled=false"], False),
+            # These two still upload every two minutes: `helm upgrade --reuse-values`, and the leader's uploads.
+            ([s3, daily, "backup.frequentSchedule=null"], False),
+            ([s3, daily, "backup.offSite.url=s3://bucket/leader"], False),
+        ]:
+            with self.subTest(values):
+                notes = install_notes(",".join(values))
+                self.assertEqual("a restore can lose up to a day" in notes, warns)
+                self.assertEqual('set backup.schedule=""' in notes, warns)
+        advised = find_one(render(S3, "--set", daily, "--set", "backup.schedule="), "CronJob")
+        self.assertEqual(advised["spec"]["schedule"], "*/2 * * * *")
 
     def test_security_context_can_be_unset(self):
         ids = {"runAsUser": None, "runAsGroup": None, "fsGroup": None}
