@@ -130,17 +130,31 @@ groups:
           runbook_url: docs/operations/runbooks/alerts.md#higherrorrate
       # Detects an outage within three minutes, even if the request rate drops because each failure
       # takes five seconds to time out. Suppressed if ServiceDown or QuorumLost fired recently,
-      # or if QuorumLost is about to fire.
+      # or if QuorumLost is about to fire. An outage that keeps ending and returning never fires that
+      # alert, and shows as a change of its start time.
+      #
+      # After QuorumLost, the rule above starts its five minutes again, so its threshold applies here.
       - alert: HighErrorRate
         expr: |
-          job_group:config_errors:rate2m{job="llm-config-manager", group!="other"}
-          / (job_group:config_operations:rate2m{job="llm-config-manager"} > 0) > 0.40
+          (
+            job_group:config_errors:rate2m{job="llm-config-manager", group!="other"}
+            / (job_group:config_operations:rate2m{job="llm-config-manager"} > 0) > 0.40
+            or
+            job_group:config_errors:rate2m{job="llm-config-manager", group!="other"}
+            / (job_group:config_operations:rate2m{job="llm-config-manager"} > 0) > 0.10
+            and on (job, cluster)
+            max_over_time(ALERTS{alertname="QuorumLost", alertstate="firing"}[10m])
+          )
           and
           job_group:config_errors:rate2m{job="llm-config-manager"} > 10 / 120
           unless on (job, cluster)
           max_over_time(ALERTS{alertname=~"QuorumLost|ServiceDown", alertstate="firing"}[3m])
           unless on (job, cluster)
-          ALERTS{alertname="QuorumLost", alertstate="pending"}
+          (
+            ALERTS{alertname="QuorumLost", alertstate="pending"}
+            unless on (job, cluster)
+            changes(ALERTS_FOR_STATE{alertname="QuorumLost"}[3m]) > 0
+          )
         for: 30s
         labels: {severity: critical, component: requests, product: llm-config-manager, window: 2m}
         annotations: *high_error_rate

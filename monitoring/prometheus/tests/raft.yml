@@ -204,6 +204,10 @@ tests:
       - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '0x7'}
       - {series: 'llm_config_raft_committed_index{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '9000+9000x7'}
       - {series: 'llm_config_raft_applied_index{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '0+9000x7'}
+      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-import", instance="2"}', values: '0x7'}
+      - {series: 'llm_config_raft_members{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '2x7'}
+      - {series: 'llm_config_raft_peer_lag_entries{job="llm-config-manager", cluster="quiet-import", instance="1", peer="2"}', values: '9000x7'}
+      - {series: 'llm_config_raft_peer_reachable{job="llm-config-manager", cluster="quiet-import", instance="1", peer="2"}', values: '1x7'}
       - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-full", instance="1"}', values: '5+60x7'}
       - {series: 'llm_config_storage_full{job="llm-config-manager", cluster="quiet-full", instance="1", cause="disk"}', values: '1x7'}
       - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-cut-off", instance="1"}', values: '5+60x7'}
