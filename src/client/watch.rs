@@ -81,6 +81,17 @@ impl Watch {
         std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
+    /// Sets the ID of the cluster that the starting revision came from, so that the watch also detects
+    /// a restore that precedes its first connection.
+    #[doc(hidden)] // for `export --follow`
+    #[must_use]
+    pub fn in_cluster(mut self, cluster_id: String) -> Self {
+        if let State::Idle(feed) = &mut self.state {
+            feed.cluster = Some(cluster_id);
+        }
+        self
+    }
+
     /// Returns whether the response that was just returned is the first one after a reconnect.
     #[doc(hidden)] // for `export --follow`
     #[must_use]

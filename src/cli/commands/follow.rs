@@ -238,6 +238,8 @@ impl FileSync<'_> {
             from_revision: values.revision + 1,
             ..Default::default()
         });
+        // The watch only connects after the --run command has succeeded, which can take any time.
+        let watch = watch.in_cluster(cluster.clone());
         let environments = match without_fallback {
             true => vec![environment],
             false => {
