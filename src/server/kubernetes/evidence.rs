@@ -32,7 +32,7 @@ pub(super) async fn collect(
 ) -> Result<Evidence, String> {
     let [service, role] = api.service_and_role().await?;
     // A missing or unreadable budget must not prevent an adoption.
-    let budget = api.get(&api.path("apis/policy", BUDGETS, "")).await;
+    let budget = api.find(&api.path("apis/policy", BUDGETS, "")).await.transpose();
     let Err(reason) = check_always_recorded(&service, &role, budget) else {
         return Ok(Evidence::AlwaysRecorded);
     };
@@ -56,17 +56,16 @@ pub(super) async fn collect(
 fn check_always_recorded(
     service: &Value,
     role: &Value,
-    budget: Result<Value, String>,
+    budget: Option<Result<Value, String>>,
 ) -> Result<(), String> {
     let has_original_role = is_as_old_as(role, service);
-    // Chart 0.4.0 keeps the record, but neither marks its budget nor allows reading it.
-    if !allows_reading_budget(role) {
-        if has_original_role {
-            return Ok(());
-        }
-        return Err("its Role is newer than its headless Service".to_owned());
-    }
-    let budget = budget?;
+    let budget = match budget {
+        Some(budget) if allows_reading_budget(role) => budget?,
+        // Only the Role's age is known if the installation omits the budget, or if it uses chart
+        // 0.4.0, which keeps the record but neither marks its budget nor allows reading it.
+        _ if has_original_role => return Ok(()),
+        _ => return Err("its Role is newer than its headless Service".to_owned()),
+    };
     if !was_created_by_recording_chart(&budget) {
         return Err("its PodDisruptionBudget comes from an older chart or was edited".to_owned());
     }
@@ -114,7 +113,7 @@ mod tests {
     fn is_always_recorded(role_time: &str, readable: &str, budget: Result<Value, String>) -> bool {
         let service = json!({"metadata": {"creationTimestamp": INSTALLED}});
         let role = json!({"metadata": {"creationTimestamp": role_time}, "rules": [{"resources": [readable]}]});
-        check_always_recorded(&service, &role, budget).is_ok()
+        check_always_recorded(&service, &role, Some(budget)).is_ok()
     }
 
     #[test]
