@@ -49,6 +49,7 @@ services:
       -master.volumeSizeLimitMB=64 -volume.max=100 -s3.port.iceberg=0
     environment: {AWS_ACCESS_KEY_ID: s3-test-key, AWS_SECRET_ACCESS_KEY: s3-test-key}
     networks: [cluster]
+    ports: ["$PUBLISH_ADDRESS:8333:8333"]
     volumes: ["$seaweedfs:/seaweedfs:ro"]
 YAML
     # The images can't be pulled, and the tests below don't need them.
@@ -166,7 +167,7 @@ verify_lost_secrets() {
 
 verify_backup_and_restore() {
     quietly docker compose up --detach s3
-    wait_for docker compose exec -T s3 curl --fail --noproxy '*' -XPUT http://127.0.0.1:8333/backups \
+    wait_for curl --fail --max-time 10 --noproxy '*' -XPUT "http://$PUBLISH_ADDRESS:8333/backups" \
         -us3-test-key:s3-test-key --aws-sigv4 aws:amz:us-east-1:s3 -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
     block OFF_SITE ini | sed 's/…/s3-test-key/' >.env
     echo AWS_ENDPOINT_URL=http://s3:8333 >>.env
