@@ -26,6 +26,11 @@ jobs:
           fetch-depth: 0 # the package version depends on the tags
           persist-credentials: false
       - run: git config --global safe.directory '*' && .ci/deps iproute2
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Check that the image can be built and tested, before the long build
+        run: docker info && .ci/seaweedfs
       - run: make package BASE_IMAGE=debian:bookworm-slim
       - run: |
           version=$("$CARGO_TARGET_DIR/release/llm-config" --version | cut -d ' ' -f 2)

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by the tests that build the image with Compose. Source it from the repository root.
+# Shared by the tests that build or run the image. Source it from the repository root.
 
 work=$(mktemp -d)
 

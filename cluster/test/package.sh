@@ -43,6 +43,11 @@ check_image() {
     cp -r tests/fixtures "$work" && chmod -R a+rX "$work/fixtures"
     docker run --rm --interactive --network none --volume "$work/fixtures:/fixtures:ro" \
         --entrypoint bash "$image" -s /fixtures <cluster/package/check
+    if command -v micromamba || command -v weed; then
+        cluster/test/image-s3.sh "$image"
+    else
+        echo "warning: skipping the image's S3 test, which requires micromamba" >&3
+    fi
 }
 
 # Usage: with_debian NAME PACKAGE...
@@ -51,7 +56,7 @@ with_debian() {
     debian=$work/$1
     shift
     command -v systemd-nspawn || .ci/deps systemd-container
-    cp -a "$(.ci/debian)" "$debian"
+    cp -a "$(.ci/debian --minimal)" "$debian"
     cp -r "$packages"/* "$debian/root"
     chroot "$debian" sh -c "cd /root && apt-get update && apt-get install --yes --no-install-recommends $*"
 }
@@ -68,7 +73,7 @@ check_quick_start() {
 }
 
 check_debian_package() {
-    with_debian operator './*.deb'
+    with_debian operator systemd-sysv './*.deb'
     cp -r cluster/package/check{,-debian} tests/fixtures "$debian/root"
     systemd-nspawn --directory "$debian" --boot --private-network --register=no --keep-unit </dev/null \
         systemd.run=/root/check-debian systemd.run_success_action=exit systemd.run_failure_action=exit
