@@ -928,4 +928,8 @@ class Scripts(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main(verbosity=1)
+    result = unittest.main(verbosity=1, exit=False).result
+    for test, reason in result.skipped:
+        # `.ci/stages` looks for this line.
+        print(f"skipped: {test}: {reason}")
+    raise SystemExit(not result.wasSuccessful())

@@ -7,13 +7,16 @@ import behavior
 import pytest
 import roles
 from launcher import Cluster
-from released import V0_2, Release
+from released import Release
 from server_surface import run
 from snapshot import RELEASES
 
-pytestmark = pytest.mark.parametrize("release", [Release(commit) for commit in RELEASES], ids=RELEASES)
+every_release = pytest.mark.parametrize("release", [Release(commit) for commit in RELEASES], ids=RELEASES)
+# The smallest roles are listed from 0.3 on, and the current CLI doesn't support a 0.2 server.
+from_0_3 = pytest.mark.parametrize("release", [Release(commit) for commit in RELEASES[1:]], ids=RELEASES[1:])
 
 
+@every_release
 @pytest.mark.parametrize("suite", behavior.SUITES)
 def test_snapshot_matches_release(
     release: Release, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -23,10 +26,10 @@ def test_snapshot_matches_release(
     assert not behavior.differences(release.commit, suite, release.tree, tmp_path)
 
 
+@from_0_3
 def test_roles_match_release(release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     commands = roles.working_in(release.commit)
-    if not commands:
-        pytest.skip("the smallest roles are listed from 0.3 on")
+    assert commands
     monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
     monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
     problems = []
@@ -40,21 +43,22 @@ def test_roles_match_release(release: Release, tmp_path: Path, monkeypatch: pyte
     assert not problems, "\n".join(problems)
 
 
+@every_release
 def test_released_cli_runs_its_manual(release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
     differences = behavior.differences(release.commit, "manual", release.tree, tmp_path)
     accepted.check(release.commit, "released cli", differences)
 
 
+@from_0_3
 def test_current_cli_runs_the_manual_on_a_released_server(
     release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if release.commit == V0_2.commit:
-        pytest.skip("the CLI doesn't support a 0.2 server")
     monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
     assert not behavior.differences(release.commit, "manual", release.tree, tmp_path)
 
 
+@every_release
 def test_released_rust_sdk_runs_its_examples(release: Release, tmp_path: Path) -> None:
     sources = sorted(release.tree.glob("src/client/examples/*.rs"))
     assert sources
