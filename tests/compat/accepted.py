@@ -4,28 +4,53 @@ A difference is accepted only if it corrects a wrong result. Anything else is a 
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import NamedTuple
 
 import pytest
 
+
+class Failure(NamedTuple):
+    """A test or command that failed. In `ACCEPTED`, `error` is the part of its error that shows the correction."""
+
+    name: str
+    error: str
+
+
+# A string states the whole difference, so it never accepts a `Failure`.
+Difference = str | Failure
+
 # Maps each wrong result to the differences that its correction causes, as the failing test prints them. `*` matches any
-# text. A line that matches no difference fails the test.
-ACCEPTED: dict[str, list[str]] = {
+# text. An entry that matches no difference fails the test.
+ACCEPTED: dict[str, list[Difference]] = {
     "A watch on a frozen node served stale values for 30 s.": [
         "9e52a908 names: python Options: `watch_silence=30.0` was removed or changed",
     ],
     "After a watch failed over, the next request went back to the node that had failed.": [
-        "9e52a908 current python: test_an_error_in_the_stream_ends_it_or_moves_it[*]",
+        Failure(
+            "9e52a908 current python: test_an_error_in_the_stream_ends_it_or_moves_it[*]",
+            'match="COMPACTED"*DID NOT RAISE Rejected',
+        ),
     ],
     "The SDKs froze the application's own objects, such as defaults and the result of `parse`.": [
-        "9e52a908 current python: test_no_request_can_change_the_values_of_the_next[*-Shared]",
-        "9e52a908 current node: no request can change the values of the next",
+        Failure(
+            "9e52a908 current python: test_no_request_can_change_the_values_of_the_next[*-Shared]",
+            'match="deepcopy"*DID NOT RAISE TypeError',
+        ),
+        Failure(
+            "9e52a908 current node: no request can change the values of the next",
+            "Missing expected exception*/view.test.js:120:",
+        ),
     ],
     "A rollout's variant changed at every step. Cache files now store the rollout ID.": [
-        "9e52a908 current node: a change does not cost the whole namespace",
+        Failure("9e52a908 current node: a change does not cost the whole namespace", "+   rollout_ids: {}"),
     ],
     "A value that was written over a deleted secret was stored in plaintext.": [
-        "9e52a908 released python: test_a_value_that_became_a_secret_is_masked_in_its_past",
+        Failure(
+            "9e52a908 released python: test_a_value_that_became_a_secret_is_masked_in_its_past",
+            "line 272, in *AssertionError: assert '********' == 'public'",
+        ),
     ],
     "A token for one environment couldn't get the values that its environment inherits.": [
         "9e52a908 permissions: *-only now reads base/*",
@@ -57,12 +82,21 @@ ACCEPTED: dict[str, list[str]] = {
         "9a9eae1d permissions: sso-leaver no longer *",
     ],
     "Requests shared their placeholder messages, so a change to one request reached the next.": [
-        "9a9eae1d current python: test_placeholder_items_are_untouched",
-        "9a9eae1d current node: passes placeholder items through untouched",
+        Failure(
+            "9a9eae1d current python: test_placeholder_items_are_untouched",
+            "assert list(map(id, messages)) == list(map(id, history))*At index 2 diff",
+        ),
+        Failure(
+            "9a9eae1d current node: passes placeholder items through untouched",
+            "falsy value*history.every((message, index) => message === messages[index])",
+        ),
     ],
     "Resuming a rollout silently overwrote a later fix, and now accepts `force` to confirm that.": [
-        "9a9eae1d current python: *invalid rollout arguments are rejected before sending*",
-        "9a9eae1d current node: *invalid rollout arguments are rejected before sending*",
+        Failure(
+            f"9a9eae1d current {sdk}: *invalid rollout arguments are rejected before sending*",
+            'client.resume_rollout "n", "k", force: true -> *got {*NotFound',
+        )
+        for sdk in ("python", "node")
     ],
     "A rollback left a paused rollout serving its candidate, which `check` then reported.": [
         "9e52a908 manual: */recipes.md #24 `llm-config check gateway` no longer exits with 1",
@@ -73,31 +107,51 @@ ACCEPTED: dict[str, list[str]] = {
         "9e52a908 released cli: */recipes.md no longer stores gateway base rollout/prompt/greet *",
     ],
     "A numeric tenant ID was rejected, although a numeric user ID was accepted.": [
-        "9a9eae1d current python: *a tenant overrides the shared layers and their rollouts*",
-        "9a9eae1d current node: *a tenant overrides the shared layers and their rollouts*",
+        Failure(
+            "9a9eae1d current python: *a tenant overrides the shared layers and their rollouts*",
+            "live.value 7 -> *got {'class': None,",
+        ),
+        Failure(
+            "9a9eae1d current node: *a tenant overrides the shared layers and their rollouts*",
+            "live.value 7 -> *got { class: 'Object',",
+        ),
         "9a9eae1d names: node LiveTenants.*: `#1 tenant` was `string`, and is now `Target`",
     ],
     "`live.prompt` rejected a text prompt. The error now comes from `request`, which needs a chat prompt.": [
-        "9a9eae1d current python: test_prompt_errors_include_the_key",
+        Failure(
+            "9a9eae1d current python: test_prompt_errors_include_the_key",
+            'a prompt must be an object"*DID NOT RAISE ParseError',
+        ),
     ],
     "A job that promoted or approved everything in staging's list also changed `base`.": [
-        "3cb22cb2 released python: *rollouts are listed across namespaces*",
-        "3cb22cb2 released node: *rollouts are listed across namespaces*",
-        "3cb22cb2 current rust: *rollouts are listed across namespaces*",
+        Failure(
+            f"3cb22cb2 {suite}: *rollouts are listed across namespaces*",
+            'client.list_rollouts null, env: "staging" -> *got {*.namespace*[]',
+        )
+        for suite in ("released python", "released node", "current rust")
     ],
     "`backup verify` promises that the same release can restore the file, so success would be wrong for format 8.": [
         "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` no longer exits with 0",
-        "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` now exits with 1",
+        Failure(
+            "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` now exits with 1",
+            "it has format *, and this release supports up to 7",
+        ),
     ],
     "A restarted rollout served a candidate that needs a variable that the application never passes.": [
-        f"3cb22cb2 current {sdk}: *a rejection lasts until the rollout ends or its candidate changes*"
+        Failure(
+            f"3cb22cb2 current {sdk}: *a rejection lasts until the rollout ends or its candidate changes*",
+            "until sync -> last_error: null*got {*missing value for variable b",
+        )
         for sdk in ("python", "node", "rust")
     ],
     "A restore reused the versions of lost writes, so a stale compare-and-set succeeded. Versions now jump.": [
-        "9e52a908 examples on a restored cluster: quick_start.py: *a new entry has version 1",
-        "9a9eae1d examples on a restored cluster: quick_start.py: *a new entry has version 1",
-        "9e52a908 released python: test_the_examples_do_what_they_claim[quick_start.py]",
-        "9a9eae1d released python: test_examples_succeed[quick_start.py]",
+        Failure(name, "error: *a new entry has version 1")
+        for name in (
+            "9e52a908 examples on a restored cluster: quick_start.py",
+            "9a9eae1d examples on a restored cluster: quick_start.py",
+            "9e52a908 released python: test_the_examples_do_what_they_claim[quick_start.py]",
+            "9a9eae1d released python: test_examples_succeed[quick_start.py]",
+        )
     ],
     "The snapshots list client variables for the server, which never read them. They were in its embedded manual.": [
         f"{commit} names: environment llm-config-manager: `LLM_CONFIG_{name}` was removed or changed"
@@ -143,25 +197,39 @@ ACCEPTED: dict[str, list[str]] = {
 }
 
 
-def patterns(commit: str, suite: str) -> list[str]:
+def name_of(difference: Difference) -> str:
+    return difference.name if isinstance(difference, Failure) else difference
+
+
+def matches(pattern: str, text: str) -> bool:
+    # Unlike a regular expression, `fnmatch` doesn't backtrack through a long error. It must only expand `*`.
+    return fnmatchcase(text, re.sub(r"[?[]", r"[\g<0>]", pattern))
+
+
+def accepts(entry: Difference, prefix: str, difference: Difference) -> bool:
+    if not matches(name_of(entry), prefix + name_of(difference)):
+        return False
+    if isinstance(entry, Failure) and isinstance(difference, Failure):
+        assert entry.error.strip("* "), f"this entry of accepted.py would accept any failure: {entry.name}"
+        return matches(f"*{entry.error}*", difference.error)
+    return isinstance(entry, str) and isinstance(difference, str)
+
+
+def describe(difference: Difference) -> str:
+    return f"{difference.name}\n{difference.error}".rstrip() if isinstance(difference, Failure) else difference
+
+
+def check(commit: str, suite: str, differences: Iterable[Difference]) -> None:
+    """Fails unless exactly the accepted differences occurred."""
     prefix = f"{commit} {suite}: "
-    return [line.removeprefix(prefix) for lines in ACCEPTED.values() for line in lines if line.startswith(prefix)]
-
-
-def matches(pattern: str, difference: str) -> bool:
-    return re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), difference) is not None
-
-
-def unexpected(commit: str, suite: str, differences: Iterable[str]) -> list[str]:
-    return [name for name in differences if not any(matches(pattern, name) for pattern in patterns(commit, suite))]
-
-
-def check(commit: str, suite: str, differences: Mapping[str, str]) -> None:
-    """Fails unless exactly the accepted differences occurred. `differences` maps each difference to its details."""
-    names = unexpected(commit, suite, differences)
-    problems = [f"{commit} {suite}: {name}\n{differences[name]}".rstrip() for name in names]
-    for pattern in patterns(commit, suite):
-        if not any(matches(pattern, name) for name in differences):
-            problems.append(f"no longer differs; remove it from accepted.py: {commit} {suite}: {pattern}")
+    entries = [entry for listed in ACCEPTED.values() for entry in listed if name_of(entry).startswith(prefix)]
+    found = list(differences)
+    problems = []
+    for difference in found:
+        if not any(accepts(entry, prefix, difference) for entry in entries):
+            problems.append(prefix + describe(difference))
+    for entry in entries:
+        if not any(accepts(entry, prefix, difference) for difference in found):
+            problems.append(f"this entry of accepted.py matches no difference: {describe(entry)}")
     if problems:
         pytest.fail("\n".join([f"incompatible with release {commit}:", *problems]), pytrace=False)

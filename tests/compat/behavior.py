@@ -6,6 +6,7 @@ from pathlib import Path
 
 import manual
 import permissions
+from accepted import Difference, Failure, name_of
 from snapshot import Line, path, render
 
 # Each suite takes the release's source tree and an empty directory.
@@ -22,10 +23,14 @@ def facts(text: str) -> set[tuple[str, str]]:
     return {(subject, fact.strip()) for subject, _, listed in lines for fact in listed.split("; ") if fact}
 
 
-def differences(commit: str, suite: str, tree: Path, work: Path) -> dict[str, str]:
+def differences(commit: str, suite: str, tree: Path, work: Path) -> list[Difference]:
     """Additions count as differences too, because a caller must not gain access."""
-    released, current = facts(path(commit, suite).read_text()), facts(render(SUITES[suite](tree, work)))
-    changes = (("no longer", released - current), ("now", current - released))
-    return dict.fromkeys(
-        sorted(f"{subject} {change} {fact}" for change, found in changes for subject, fact in found), ""
-    )
+    released = facts(path(commit, suite).read_text())
+    current = facts(render(SUITES[suite](tree, work)))
+    found: list[Difference] = [f"{subject} no longer {fact}" for subject, fact in released - current]
+    for subject, fact in current - released:
+        name = f"{subject} now {fact}"
+        # An exit code doesn't say why a command failed.
+        has_failed = fact.startswith("exits with ") and fact != "exits with 0"
+        found.append(Failure(name, manual.stderr(work, subject)) if has_failed else name)
+    return sorted(found, key=name_of)

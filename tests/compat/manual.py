@@ -85,7 +85,10 @@ def observe_page(tree: Path, name: str, work: Path) -> Iterator[Line]:
     options = issuer_options(work) if auth else auth_options(work, "")[1:]
     with Cluster(work, *options, count=1, auth=auth) as cluster:
         prepare(tree, page, home, cluster)
-        script = "".join(f"{{ {command}}} >output/{number}; echo $?\n" for number, command in enumerate(listed))
+        script = "".join(
+            f"{{ {command}}} >output/{number} 2>output/{number}.stderr; echo $?\n"
+            for number, command in enumerate(listed)
+        )
         env = {"HOME": str(home), "PATH": str(home / "bin"), "LLM_CONFIG_FILE": str(home / "contexts")}
         env["LLM_CONFIG_ENDPOINTS"] = cluster.endpoints[0]
         shell = ["bash", "-o", "pipefail", "-c", script]
@@ -96,6 +99,12 @@ def observe_page(tree: Path, name: str, work: Path) -> Iterator[Line]:
                 facts.append(f"prints {(home / f'output/{number}').read_text()!r}")
             yield f"{name} #{number + 1} `{line[:80]}`", facts
         yield from ((name, [entry]) for entry in entries(cluster))
+
+
+def stderr(work: Path, subject: str) -> str:
+    """Returns the messages of a command that `observe` ran."""
+    name, number, _ = subject.split(" ", 2)
+    return (work / name / f"home/output/{int(number.removeprefix('#')) - 1}.stderr").read_text()
 
 
 def observe(tree: Path, work: Path) -> Iterator[Line]:

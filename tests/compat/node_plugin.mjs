@@ -21,6 +21,6 @@ export default async function* report(events) {
     const { error } = data.details;
     if (data.details.type === "suite") continue;
     const result = error ? inspect(error.cause ?? error) : "";
-    yield `${JSON.stringify([data.name, data.skip ? null : result])}\n`;
+    yield `${JSON.stringify([data.name, data.skip || data.todo ? null : result])}\n`;
   }
 }

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from accepted import Failure
 from issuer import issuer_options
 from launcher import TIMEOUT, Cluster, clean_environment, cli
 from snapshot import RELEASES, V0_3, V0_4, V0_5
@@ -205,7 +206,7 @@ def runner(work: Path) -> Iterator[Runner]:
         yield Runner(cluster)
 
 
-def differences(commands: list[Command], work: Path) -> dict[str, str]:
+def differences(commands: list[Command], work: Path) -> list[Failure]:
     with runner(work) as started:
         errors = {f"`{command.line}` fails with `{command.grants}`": started.error(command) for command in commands}
-    return {name: error for name, error in errors.items() if error}
+    return [Failure(name, error) for name, error in errors.items() if error]

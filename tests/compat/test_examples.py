@@ -53,7 +53,7 @@ def credentials(cluster: Cluster) -> dict[str, Any]:
 
 
 def test_self_checking_examples(commit: str, released_tree: Path, state: str, cluster: Cluster, tmp_path: Path) -> None:
-    failures: dict[str, str] = {}
+    failures: list[accepted.Failure] = []
 
     def check(source: Path) -> None:
         command: list[str | Path] = [sys.executable, source]
@@ -71,8 +71,7 @@ def test_self_checking_examples(commit: str, released_tree: Path, state: str, cl
         try:
             assert run(*command, cwd=tmp_path, **credentials(cluster)).strip(), "printed nothing"
         except AssertionError as error:
-            # The name includes the failed check, so that an accepted failure doesn't excuse another one.
-            failures[f"{source.name}: {str(error).strip().splitlines()[-1]}"] = str(error)
+            failures.append(accepted.Failure(source.name, str(error)))
 
     sources = [*released_tree.glob("src/client/examples/*.rs"), *released_tree.glob("src/client-python/examples/*.py")]
     assert {source.suffix for source in sources} == {".rs", ".py"}

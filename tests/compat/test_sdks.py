@@ -9,7 +9,6 @@ import re
 import shutil
 import subprocess
 import sys
-import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,7 +20,7 @@ import release
 import wording
 from launcher import ROOT, clean_environment, cli, server
 from sdk_surface import rust_libraries
-from timing import Results, run_with_retries
+from timing import Result, Results, run_with_retries
 
 HERE = Path(__file__).parent
 RUST_CASES = "cases::shared_cases"
@@ -48,18 +47,19 @@ def lenient_phrases(commit: str, tree: Path) -> list[str]:
     return [] if wording.is_exact(commit) else wording.new_phrases(tree, ROOT)
 
 
-def skip_duplicate_suite(commit: str, suite: str) -> None:
-    accepted.check(commit, suite, {})
-    pytest.skip(f"{commit} {suite}: the SDK's own suite has the same tests")
-
-
 def check(commit: str, suite: str, run_files: Callable[[list[str]], Results], has_duplicates: bool) -> None:
     results = run_with_retries(commit, suite, run_files)
-    if not results and has_duplicates:
-        skip_duplicate_suite(commit, suite)
-    assert results, "no tests ran"
+    # If every test is a duplicate, the SDK's own suite runs them all, so nothing is skipped.
+    assert results or has_duplicates, "no tests ran"
     print(f"ran {len(results)} tests")
-    accepted.check(commit, suite, {name: error for name, error in results.items() if error})
+    failures = [accepted.Failure(name, error) for name, result in results.items() for error in result.errors]
+    accepted.check(commit, suite, failures)
+    if skipped := [name for name, result in results.items() if result.is_skipped]:
+        pytest.skip(f"released tests skipped themselves: {', '.join(skipped)}")
+
+
+def has_errors(results: Results) -> bool:
+    return any(result.errors for result in results.values())
 
 
 def settings_file(file: Path, **settings: object) -> str:
@@ -70,10 +70,11 @@ def settings_file(file: Path, **settings: object) -> str:
 def read_results(*files: Path) -> Results:
     results: Results = {}
     for name, error in (json.loads(line) for file in files for line in file.read_text().splitlines()):
+        result = results.setdefault(name, Result())
         if error is None:
-            warnings.warn(f"a released test skipped itself: {name}", stacklevel=1)
-        else:
-            results[name] = results.get(name, "") + error
+            result.is_skipped = True
+        elif error:
+            result.errors.append(error)
     return results
 
 
@@ -86,7 +87,9 @@ def test_python(commit: str, sdk: str, tmp_path: Path) -> None:
     if sdk == "current":
         selected = duplicates.PYTHON.select(tmp_path, ROOT)
         if not selected:
-            skip_duplicate_suite(commit, "current python")
+            # Without any files, pytest would run all the duplicates.
+            accepted.check(commit, "current python", [])
+            return
         shutil.rmtree(package / "llm_config")
         shutil.copytree(ROOT / "src/client-python/llm_config", package / "llm_config")
     execute(sys.executable, "-m", "compileall", "llm_config", cwd=package)
@@ -112,7 +115,7 @@ def test_python(commit: str, sdk: str, tmp_path: Path) -> None:
             sys.executable, "-Bm", "pytest", *options, cwd=package, PYTHONPATH=paths, COMPAT_SETTINGS=settings
         )
         outcomes = read_results(results)
-        expected_code = int(any(outcomes.values())) if results.read_text() else pytest.ExitCode.NO_TESTS_COLLECTED
+        expected_code = int(has_errors(outcomes)) if outcomes else pytest.ExitCode.NO_TESTS_COLLECTED
         assert done.returncode == expected_code, done.stdout + done.stderr
         return outcomes
 
@@ -174,7 +177,7 @@ def test_node(commit: str, sdk: str, tmp_path: Path, node_package: Path, release
             options.append(f"--import={HERE / 'node_wording.mjs'}")
         done = execute("node", *options, file, cwd=package, COMPAT_SETTINGS=settings, **variables)
         outcomes = read_results(results)
-        assert done.returncode == any(outcomes.values()), f"{file}: {done.stdout}{done.stderr}"
+        assert done.returncode == has_errors(outcomes), f"{file}: {done.stdout}{done.stderr}"
         file_of.update(dict.fromkeys(outcomes, file))
         return results
 
@@ -203,13 +206,21 @@ def ignore_rust_wording(package: Path) -> None:
 
 def rust_results(output: str) -> Results:
     errors = dict(re.findall(r"^---- (\S+) stdout ----$(.*?)(?=^----|^failures:)", output, re.M | re.S))
-    outcomes = re.findall(r"^test (\S+).* \.\.\. (ok|FAILED)$", output, re.M)
-    results = {name: "" if outcome == "ok" else errors.get(name, outcome) for name, outcome in outcomes}
-    # One test runs all shared cases. Report each failed case, so that listing a case doesn't excuse the others.
-    error = results.get(RUST_CASES, "")
-    if failed := re.findall(r'^    "(.*)",$', error.partition("these cases failed:")[2], re.M):
-        results[RUST_CASES] = ""
-        results |= {f"{RUST_CASES} {name}": error for name in failed}
+    outcomes = re.findall(r"^test (\S+).* \.\.\. (ok$|FAILED$|ignored)", output, re.M)
+    results: Results = {}
+    for name, outcome in outcomes:
+        results[name] = Result(is_skipped=outcome == "ignored")
+        if outcome == "FAILED":
+            results[name].errors.append(errors.get(name, outcome))
+    # One test runs all shared cases, each on a thread with the case's name. Report each failed case with its own
+    # panic, so that an accepted failure doesn't excuse another one.
+    error = errors.get(RUST_CASES, "")
+    if failed := re.findall(r'^    (".*"),$', error.partition("these cases failed:")[2], re.M):
+        results[RUST_CASES] = Result()
+        panics = re.split(r"^(?=thread ')", error, flags=re.M)
+        for name in map(json.loads, failed):
+            own_panics = [panic for panic in panics if panic.startswith(f"thread '{name}' ")]
+            results[f"{RUST_CASES} {name}"] = Result(own_panics or ["the case failed without a panic message"])
     elif "no case matches" in error:
         # The cases that aren't duplicates apply only to the other SDKs.
         del results[RUST_CASES]
@@ -221,7 +232,9 @@ def test_rust(commit: str, tmp_path: Path) -> None:
     package = checkout(commit, tmp_path) / "src/client"
     selected = duplicates.RUST.select(tmp_path, ROOT)
     if not selected:
-        skip_duplicate_suite(commit, "current rust")
+        # Every test is a duplicate, so there is nothing to compile.
+        accepted.check(commit, "current rust", [])
+        return
     skipped = []
     for file in package.glob("tests/it/*.rs"):
         names = selected.get(file, duplicates.split(file).tests)
@@ -244,6 +257,6 @@ def test_rust(commit: str, tmp_path: Path) -> None:
         done = execute(tmp_path / "it", "--test-threads=4", "--exact", *skipped, cwd=package)
         assert "test result:" in done.stdout, done.stdout + done.stderr
         # A shared case is reported only if it fails.
-        return {name: "" for name in retried if name.startswith(RUST_CASES)} | rust_results(done.stdout)
+        return {name: Result() for name in retried if name.startswith(RUST_CASES)} | rust_results(done.stdout)
 
     check(commit, "current rust", run_files, has_duplicates=bool(skipped))

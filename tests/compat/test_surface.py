@@ -16,7 +16,7 @@ def test_released_api_is_intact(tmp_path: Path, node_package: Path, subtests: py
     surfaces = release.surfaces(ROOT, tmp_path, node_package, snapshots)
     for commit, released, current in zip(RELEASES, snapshots, surfaces, strict=True):
         with subtests.test(commit):
-            accepted.check(commit, "names", dict.fromkeys(breaks(released, current), ""))
+            accepted.check(commit, "names", breaks(released, current))
 
 
 def test_server_library_paths_compile(tmp_path: Path) -> None:

@@ -2,11 +2,20 @@
 
 import warnings
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
 from accepted import matches
 
-# Maps each test that ran to its error, which is empty if the test passed.
-Results = dict[str, str]
+
+@dataclass
+class Result:
+    """The outcome of the tests that have one name. Each row of a shared case can fail, and so can a teardown."""
+
+    errors: list[str] = field(default_factory=list)
+    is_skipped: bool = False
+
+
+Results = dict[str, Result]
 RETRIES_MAX = 2
 
 # Maps each reason to its tests, in the format of `accepted.py`.
@@ -38,13 +47,16 @@ def run_with_retries(commit: str, suite: str, run_files: Callable[[list[str]], R
     """
     results = run_files([])
     for _ in range(RETRIES_MAX):
-        retried = [name for name, error in results.items() if error and is_listed(commit, suite, name)]
+        retried = [name for name, result in results.items() if result.errors and is_listed(commit, suite, name)]
         if not retried:
             break
-        warnings.warn(f"{commit} {suite}: retrying timing tests: {retried}", stacklevel=1)
-        for name, error in run_files(retried).items():
-            # A test that isn't listed must pass on every attempt.
-            is_unlisted_failure = bool(error) and not is_listed(commit, suite, name)
-            if name in retried or is_unlisted_failure:
-                results[name] = error
+        for name in retried:
+            errors = "\n".join(results[name].errors)
+            warnings.warn(f"{commit} {suite}: retrying a timing test: {name}\n{errors}", stacklevel=1)
+        for name, result in run_files(retried).items():
+            if name in retried:
+                results[name] = result
+            elif not is_listed(commit, suite, name):
+                # A test that isn't listed must pass, or fail in the accepted way, on every attempt.
+                results.setdefault(name, Result()).errors += result.errors
     return results
