@@ -1,7 +1,7 @@
 """Compares what the binaries do with what a release's binaries did when its snapshots were recorded."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 import manual
@@ -24,9 +24,13 @@ def facts(text: str) -> set[tuple[str, str]]:
 
 
 def differences(commit: str, suite: str, tree: Path, work: Path) -> list[Difference]:
+    return compare(commit, suite, SUITES[suite](tree, work), work)
+
+
+def compare(commit: str, suite: str, observed: Iterable[Line], work: Path) -> list[Difference]:
     """Additions count as differences too, because a caller must not gain access."""
     released = facts(path(commit, suite).read_text())
-    current = facts(render(SUITES[suite](tree, work)))
+    current = facts(render(observed))
     found: list[Difference] = [f"{subject} no longer {fact}" for subject, fact in released - current]
     for subject, fact in current - released:
         name = f"{subject} now {fact}"

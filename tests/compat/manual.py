@@ -1,6 +1,6 @@
 """Runs the CLI commands in a release's manual, and observes their exit codes, their output and the stored entries.
 
-Each page runs in one shell, against an empty node. Only output that consists of values is compared, never messages.
+Each page runs in one shell, against an empty cluster. Only values are compared, never messages.
 """
 
 import json
@@ -12,9 +12,10 @@ from pathlib import Path
 from urllib.parse import quote
 
 from issuer import issuer_options
-from launcher import Cluster, auth_options, cli, private_file
+from launcher import Cluster, auth_options, private_file
 from permissions import ENVIRONMENTS
 from snapshot import Line
+from target import Target, single_node
 
 # Pages that need a deployment or sample data, or that list only syntax.
 SKIPPED_PAGES = re.compile(
@@ -45,7 +46,7 @@ def commands(page: str) -> Iterator[str]:
             command = ""
 
 
-def prepare(tree: Path, page: str, home: Path, cluster: Cluster) -> None:
+def prepare(tree: Path, page: str, home: Path, cluster: Cluster, cli: Path) -> None:
     """Creates the files and entries that the page assumes, and a `bin` directory without any network tools."""
     recipes = tree / "cluster/test/recipes"
     shutil.copytree(tree / "examples/walk" if "examples/walk" in page else recipes, home)
@@ -54,7 +55,7 @@ def prepare(tree: Path, page: str, home: Path, cluster: Cluster) -> None:
     stubs = [recipes / name for name in ("kubectl", "consul", "etcdctl")]
     for tool in (*stubs, *(Path(shutil.which(name) or name) for name in ("bash", "cat", "grep", "jq", "printenv"))):
         (home / "bin" / tool.name).symlink_to(tool)
-    (home / "bin/llm-config").symlink_to(cli())
+    (home / "bin/llm-config").symlink_to(cli)
     (home / "prompt.txt").write_text("Be brief.")
     (home / "greet.json").write_text(json.dumps(PROMPT | {"model": "small"}))
     if "greet.json" in page:
@@ -75,7 +76,7 @@ def entries(cluster: Cluster) -> Iterator[str]:
                 yield f"stores {namespace} {env} {entry['key']} v{entry['version']} {json.dumps(value, sort_keys=True)}"
 
 
-def observe_page(tree: Path, name: str, work: Path) -> Iterator[Line]:
+def observe_page(tree: Path, name: str, work: Path, target: Target) -> Iterator[Line]:
     page, home = (tree / name).read_text(), work / "home"
     if not (listed := list(commands(page))):
         return
@@ -83,14 +84,14 @@ def observe_page(tree: Path, name: str, work: Path) -> Iterator[Line]:
     auth = "bootstrap-token" in page or "binding create" in page
     # Secrets need a master key even without authentication.
     options = issuer_options(work) if auth else auth_options(work, "")[1:]
-    with Cluster(work, *options, count=1, auth=auth) as cluster:
-        prepare(tree, page, home, cluster)
+    with target.cluster(work, *options, auth=auth) as cluster:
+        prepare(tree, page, home, cluster, target.cli)
         script = "".join(
             f"{{ {command}}} >output/{number} 2>output/{number}.stderr; echo $?\n"
             for number, command in enumerate(listed)
         )
         env = {"HOME": str(home), "PATH": str(home / "bin"), "LLM_CONFIG_FILE": str(home / "contexts")}
-        env["LLM_CONFIG_ENDPOINTS"] = cluster.endpoints[0]
+        env["LLM_CONFIG_ENDPOINTS"] = ",".join(cluster.endpoints)
         shell = ["bash", "-o", "pipefail", "-c", script]
         codes = subprocess.check_output(shell, cwd=home, env=env, stdin=subprocess.DEVNULL, text=True).split()
         for number, (command, code) in enumerate(zip(listed, codes, strict=True)):
@@ -107,7 +108,11 @@ def stderr(work: Path, subject: str) -> str:
     return (work / name / f"home/output/{int(number.removeprefix('#')) - 1}.stderr").read_text()
 
 
+def pages(tree: Path) -> list[str]:
+    names = ["README.md", *sorted(str(page.relative_to(tree)) for page in tree.glob("docs/**/*.md"))]
+    return [name for name in names if not SKIPPED_PAGES.search(name)]
+
+
 def observe(tree: Path, work: Path) -> Iterator[Line]:
-    for name in ("README.md", *sorted(str(page.relative_to(tree)) for page in tree.glob("docs/**/*.md"))):
-        if not SKIPPED_PAGES.search(name):
-            yield from observe_page(tree, name, work / name)
+    for name in pages(tree):
+        yield from observe_page(tree, name, work / name, single_node())

@@ -15,8 +15,9 @@ from typing import Any, NamedTuple
 
 from accepted import Failure
 from issuer import issuer_options
-from launcher import TIMEOUT, Cluster, clean_environment, cli
+from launcher import TIMEOUT, Cluster, clean_environment
 from snapshot import RELEASES, V0_3, V0_4, V0_5
+from target import Target
 
 # Maps the release that introduced the commands to their grants. A command runs with `--env production` if it uses `NS`,
 # which is a new namespace each time. `ID` is a pending proposal, and `REVISION` is the last write of `model`.
@@ -146,8 +147,9 @@ def smaller_roles(grants: str) -> Iterator[str]:
 
 
 class Runner:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, cli: Path) -> None:
         self._cluster = cluster
+        self._cli = cli
         self._numbers = itertools.count()
         (cluster.directory / "values.json").write_text(json.dumps({"canary": 1, "paused": 1, "shared": 3}))
         (cluster.directory / "schema.json").write_text(json.dumps({"type": "integer"}))
@@ -182,13 +184,13 @@ class Runner:
         cluster.call("PUT", f"auth/roles/{name}", {"grants": grants})
         token = cluster.call("POST", "auth/tokens", {"name": name, "roles": [name]})["token"]
         env = clean_environment() | {
-            "LLM_CONFIG_ENDPOINTS": cluster.endpoints[0],
+            "LLM_CONFIG_ENDPOINTS": ",".join(cluster.endpoints),
             "LLM_CONFIG_TOKEN": token,
             "VISUAL": "sed -i s/2$/3/",
             "LLM_CONFIG_FILE": str(cluster.directory / "no-contexts"),
         }
         done = subprocess.run(
-            [cli(), *arguments],
+            [self._cli, *arguments],
             cwd=cluster.directory,
             env=env,
             input="",
@@ -201,12 +203,12 @@ class Runner:
 
 
 @contextmanager
-def runner(work: Path) -> Iterator[Runner]:
-    with Cluster(work, *issuer_options(work), count=1, auth=True) as cluster:
-        yield Runner(cluster)
+def runner(work: Path, target: Target) -> Iterator[Runner]:
+    with target.cluster(work, *issuer_options(work), auth=True) as cluster:
+        yield Runner(cluster, target.cli)
 
 
-def differences(commands: list[Command], work: Path) -> list[Failure]:
-    with runner(work) as started:
+def differences(commands: list[Command], work: Path, target: Target) -> list[Failure]:
+    with runner(work, target) as started:
         errors = {f"`{command.line}` fails with `{command.grants}`": started.error(command) for command in commands}
     return [Failure(name, error) for name, error in errors.items() if error]

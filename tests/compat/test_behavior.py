@@ -6,6 +6,7 @@ import accepted
 import behavior
 import pytest
 import roles
+from target import single_node
 
 
 @pytest.mark.parametrize("suite", behavior.SUITES)
@@ -15,4 +16,4 @@ def test_commands(commit: str, suite: str, released_tree: Path, tmp_path: Path) 
 
 @pytest.mark.parametrize("since", roles.COMMANDS)
 def test_smallest_roles(since: str, tmp_path: Path) -> None:
-    accepted.check(since, "roles", roles.differences(roles.introduced_in(since), tmp_path))
+    accepted.check(since, "roles", roles.differences(roles.introduced_in(since), tmp_path, single_node()))

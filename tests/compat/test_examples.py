@@ -8,7 +8,6 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -18,12 +17,12 @@ from typing import Any
 import accepted
 import httpx
 import pytest
+from examples import check_watch, credentials, failures
 from launcher import ROOT, Cluster, Process, clean_environment, free_ports, private_file, server, until
 from llm_config import Client, Txn
 from sdk_surface import rust_libraries
 from server_surface import run
 
-APPLICATIONS = Path(__file__).with_name("applications")
 # These namespaces have an entry that is older than the restore.
 WATCHED = ["current-python", "current-node", "released-python", "released-node"]
 
@@ -48,49 +47,28 @@ def cluster(state: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cl
         yield started
 
 
-def credentials(cluster: Cluster) -> dict[str, Any]:
-    return {"LLM_CONFIG_ENDPOINTS": cluster.endpoints[0], "LLM_CONFIG_TOKEN": cluster.token}
-
-
 def test_self_checking_examples(commit: str, released_tree: Path, state: str, cluster: Cluster, tmp_path: Path) -> None:
-    failures: list[accepted.Failure] = []
+    def build(source: Path) -> Path:
+        # Reuse Cargo's build of the example if the source hasn't changed since the release.
+        files = [file.relative_to(released_tree) for file in (source, *source.parent.glob("*/*.rs"))]
+        is_unchanged = all(
+            (ROOT / file).exists() and (ROOT / file).read_bytes() == (released_tree / file).read_bytes()
+            for file in files
+        )
+        binary = server().with_name("examples") / source.stem
+        if not (is_unchanged and binary.exists()):
+            binary = tmp_path / source.stem
+            run("rustc", source, "-o", binary, *rust_libraries(), cwd=ROOT)
+        return binary
 
-    def check(source: Path) -> None:
-        command: list[str | Path] = [sys.executable, source]
-        if source.suffix == ".rs":
-            # Reuse Cargo's build of the example if the source hasn't changed since the release.
-            files = [file.relative_to(released_tree) for file in (source, *source.parent.glob("*/*.rs"))]
-            if all(
-                (ROOT / file).exists() and (ROOT / file).read_bytes() == (released_tree / file).read_bytes()
-                for file in files
-            ):
-                command = [server().with_name("examples") / source.stem]
-            else:
-                command = [tmp_path / source.stem]
-                run("rustc", source, "-o", *command, *rust_libraries(), cwd=ROOT)
-        try:
-            assert run(*command, cwd=tmp_path, **credentials(cluster)).strip(), "printed nothing"
-        except AssertionError as error:
-            failures.append(accepted.Failure(source.name, str(error)))
-
-    sources = [*released_tree.glob("src/client/examples/*.rs"), *released_tree.glob("src/client-python/examples/*.py")]
-    assert {source.suffix for source in sources} == {".rs", ".py"}
-    # LiteLLM is too large for this test environment.
-    sources = [source for source in sources if "\nfrom litellm" not in source.read_text()]
-    with ThreadPoolExecutor(4) as pool:
-        list(pool.map(check, (source for source in sources if source.name != "evaluate.py")))
-    accepted.check(commit, f"examples on a {state} cluster", failures)
+    accepted.check(commit, f"examples on a {state} cluster", failures(released_tree, ROOT, build, cluster, tmp_path))
 
 
 def test_watch_continues_after_an_entry(
     released_tree: Path, node_package: Path, released_node_package: Path, cluster: Cluster, tmp_path: Path
 ) -> None:
-    for sdk, tree, package in ("current", ROOT, node_package), ("released", released_tree, released_node_package):
-        directory = shutil.copytree(APPLICATIONS, tmp_path / sdk)
-        (directory / "node_modules").symlink_to(package.parent)
-        variables = credentials(cluster) | {"PYTHONPATH": str(tree / "src/client-python")}
-        assert run(sys.executable, "watch.py", f"{sdk}-python", cwd=directory, **variables) == "new\n"
-        assert run("node", "watch.mjs", f"{sdk}-node", cwd=directory, **variables) == "new\n"
+    check_watch(ROOT, node_package, cluster, tmp_path, "current")
+    check_watch(released_tree, released_node_package, cluster, tmp_path, "released")
 
 
 def test_evaluation(released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:
@@ -104,7 +82,7 @@ def test_evaluation(released_tree: Path, cluster: Cluster, tmp_path: Path) -> No
         first, second = (client.propose(txn, "test").id for txn in (short, wordy))
         example = released_tree / "src/client-python/examples/evaluate.py"
         options = ["--once", f"--token-file={private_file(tmp_path / 'token', token)}"]
-        printed = run(sys.executable, example, "evaluated", *options, **credentials(cluster))
+        printed = run(sys.executable, example, "evaluated", *options, cwd=tmp_path, **credentials(cluster))
         assert set(printed.splitlines()) == {f"{first} approved: score 1.00", f"{second} declined: score 0.50"}
         assert [approval.name for approval in client.change("evaluated", first).approvals] == ["evals"]
         assert client.change("evaluated", second).state == "declined"

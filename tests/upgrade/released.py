@@ -12,7 +12,7 @@ from typing import Any
 from unittest.mock import patch
 
 import snapshot
-from launcher import Cluster, clean_environment
+from launcher import ROOT, Cluster, clean_environment, cli, server
 from sdk_surface import node_package, rust_libraries
 from server_surface import run
 
@@ -32,6 +32,16 @@ class Release:
         with patch.dict(os.environ, LLM_CONFIG_SERVER=str(self.server)):
             libraries = rust_libraries(self.cli.name)
         run("rustc", source, "-o", binary, *libraries, cwd=self.tree)
+
+
+class Current(Release):
+    """The tree under test and its binaries, for a test that runs with both released and current clients."""
+
+    def __init__(self) -> None:
+        self.commit = "current"
+        self.tree = ROOT
+        self.server = server()
+        self.cli = cli()
 
 
 V0_2 = Release(snapshot.V0_2)

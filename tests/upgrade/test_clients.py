@@ -10,6 +10,7 @@ from launcher import Cluster
 from released import Release
 from server_surface import run
 from snapshot import RELEASES
+from target import single_node
 
 every_release = pytest.mark.parametrize("release", [Release(commit) for commit in RELEASES], ids=RELEASES)
 # The smallest roles are listed from 0.3 on, and the current CLI doesn't support a 0.2 server.
@@ -33,7 +34,7 @@ def test_roles_match_release(release: Release, tmp_path: Path, monkeypatch: pyte
     monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
     monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
     problems = []
-    with roles.runner(tmp_path) as runner:
+    with roles.runner(tmp_path, single_node()) as runner:
         for command in commands:
             if error := runner.error(command):
                 problems.append(f"`{command.line}` fails with `{command.grants}`: {error}")

@@ -6,7 +6,7 @@ import sys
 from llm_config import Client
 
 namespace = sys.argv[1]
-with Client([os.environ["LLM_CONFIG_ENDPOINTS"]], token=os.environ["LLM_CONFIG_TOKEN"]) as client:
+with Client(os.environ["LLM_CONFIG_ENDPOINTS"].split(","), token=os.environ["LLM_CONFIG_TOKEN"]) as client:
     entry = client.get(namespace, "model")
     client.set(namespace, "model", "new", expected_version=entry.version)
     with client.watch(namespace, from_revision=entry.revision + 1) as watch:
