@@ -168,11 +168,15 @@ class Deployment:
 
     def revision(self, namespace: str, environment: str, key: str, version: str) -> str:
         entry = f"rollout%2F{key}" if version == "start" else key
-        items = self.items(f"configs/{namespace}/{entry}/history?env={environment}&limit=100")
+        items = self.history(Place(namespace, environment, entry))
         if version == "latest":
             return str(items[0]["revision"])
         field, wanted = ("rollout_id", items[0]["rollout_id"]) if version == "start" else ("version", int(version))
         return str(min(item["revision"] for item in items if item.get(field) == wanted))
+
+    def history(self, place: Place) -> list[Any]:
+        """Returns an entry's versions, newest first."""
+        return self.items(f"configs/{place.namespace}/{place.key}/history?env={place.environment}&limit=100")
 
     def latest_revision(self) -> int:
         return int(self.call("GET", "resolve/shop")["revision"])

@@ -42,6 +42,26 @@ EXAMPLES: dict[str, list[a.Action]] = {
         a.Set(ACME, 3, by="ci", propose="P3"),
         a.Approve("P3", by="cleo"),
     ],
+    "rollbacks after repeated values": [
+        a.Set(SHOP, 1),
+        # The author of the approved change retries it.
+        a.Set(SHOP, 2, by="ben", propose="P1"),
+        a.Approve("P1", by="ada"),
+        a.Set(SHOP, 2, by="ben"),
+        a.Rollback(SHOP, None, preview=True),
+        # Its approver is another author, even with a retry in between.
+        a.Set(SHOP, 3, by="ben", propose="P2"),
+        a.Approve("P2", by="ada"),
+        a.Set(SHOP, 3, by="ada"),
+        a.Set(SHOP, 3, by="ben"),
+        a.Rollback(SHOP, None, by="ci", propose="P3"),
+        a.Approve("P3", by="ada"),
+        # The same author's next deploy is no retry.
+        a.Set(SHOP, 4),
+        a.Wait(),
+        a.Set(SHOP, 4),
+        a.Rollback(SHOP, None),
+    ],
     "notices about secrets": [
         a.SecretSchema("shop"),
         a.Set(SECRET, "value.001", True),

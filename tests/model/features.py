@@ -44,5 +44,5 @@ def can_forget_checks() -> bool:
 
 
 def is_after_0_5() -> bool:
-    """Returns whether the guarantees from 19 on apply. No option shows them, so only a `RELEASE` can be exempt."""
+    """Returns whether the rules of 0.6 apply. No option shows them, so only a `RELEASE` can be exempt."""
     return not os.environ.get("RELEASE") or can_forget_checks()

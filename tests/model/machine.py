@@ -178,7 +178,7 @@ class Machine(RuleBasedStateMachine):
         options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
-        options += [self.rerun_pipeline] * has_origins()
+        options += [self.rerun_pipeline, self.repeat_and_roll_back] * has_origins()
         options += [self.write_large_transaction] * is_after_0_5()
         options += [self.review_with_checks] * can_forget_checks()
         options += [self.reapply_access, self.rebind] * has_repeatable_puts()
@@ -228,6 +228,23 @@ class Machine(RuleBasedStateMachine):
         place = self.place(likely=[*self.state.history, *self.state.rollouts])
         version = self.pick(range(1, len(self.state.versions(place)) + 1) or [1])
         self.write(a.Rollback(place, None if has_plans() and self.one_in(2) else version))
+
+    def repeat_and_roll_back(self) -> None:
+        """Writes a value again, as a retried job, a colleague or a later deploy does, and then rolls the entry back."""
+        place = self.place([LIMIT, PROMPT])
+        write = a.Set(place, self.value(place.key))
+        if not self.one_in(4):
+            self.push_through(write)
+        elif stored := self.state.stored(place):
+            write.value = stored.data
+        for _ in range(self.pick([1, 1, 2])):
+            if self.one_in(3):
+                self.run(a.Wait())
+            if self.one_in(3):
+                self.write(replace(write))
+            else:
+                self.push_through(write)
+        self.pick([self.push_through, self.push_through, self.write])(a.Rollback(place, None))
 
     def promote(self) -> None:
         scope = self.scope()

@@ -24,6 +24,7 @@ from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import STEPS, Machine
+from properties import CASES
 
 from features import can_forget_checks, has_plans, has_repeatable_puts, is_after_0_5, tracks_silent_clients
 
@@ -200,6 +201,7 @@ def main() -> int:
     if is_after_0_5() and not options.no_known:
         errors += check_examples()
     COUNTS.clear()
+    CASES.clear()
     search = Search([] if options.no_known else KNOWN, options.keep_going, options.only)
     deadline = time.monotonic() + options.minutes * 60
     print(f"starting with seed {options.seed}", flush=True)
@@ -210,6 +212,8 @@ def main() -> int:
     counts = search.counts_before_shrinking or COUNTS
     print(f"ran {count} sequences with {counts.total()} actions; {len(search.ended_early)} ended at a violation")
     idle = print_counts(counts)
+    if CASES and not search.counts_before_shrinking:
+        print(f"\n{'CASE':50} SUCCEEDED", *(f"{case:50} {CASES[case]:9}" for case in sorted(CASES)), sep="\n")
     if not (options.minutes and has_plans()):
         idle = [name for name in idle if name in ALWAYS_REQUIRED]
     if idle and not search.failures:

@@ -66,10 +66,13 @@ class Expectation:
                             after.rollouts.pop(place, None)
                 after.commit()
             case a.Wait():
+                after.waits += 1
                 # Base goes first, because its promotion pauses the rollouts that inherit from it.
                 for place, rollout in sorted(after.rollouts.items(), key=lambda item: len(item[0].lookup_order())):
                     if rollout.is_timed and rollout.is_usable and after.is_running(place):
-                        self.apply(a.Promote(place) if rollout.percent == 100 else a.Advance(place), Changes())
+                        step = a.Promote(place) if rollout.percent == 100 else a.Advance(place)
+                        proposer = rollout.review and rollout.review.author
+                        self.apply(replace(step, by=proposer or "system"), Changes())
                 if len(steps := range(len(before.revisions) + 1, len(after.revisions) + 1)) > 1:
                     after.unordered.update(steps)
                 self.may_fail = False
@@ -138,7 +141,7 @@ class Expectation:
                 self.require_permission("backup", *ENVIRONMENTS)
                 after.backup = before
             case a.Restore() if before.backup:
-                self.after = replace(before.backup.copy(), backup=before.backup, plan=None)
+                self.after = replace(before.backup.copy(), backup=before.backup, plan=None, waits=before.waits)
                 for rollout in self.after.rollouts.values():
                     rollout.is_paused = True
                 self.after.departures.clear()
@@ -267,7 +270,7 @@ class Expectation:
         for place, value in changes.edits.items():
             self.require(value or state.stored(place), "the entry doesn't exist")
             self.require(not (value and state.violates_schema(place, value.data)), "the schema rejects the value")
-            state.put(place, value, changes.origins.get(place, Origin.EDIT))
+            state.put(place, value, write.by, changes.origins.get(place, Origin.EDIT))
         state.commit()
 
     def update_rollout(self, write: a.EntryWrite) -> None:
@@ -303,7 +306,7 @@ class Expectation:
                 rollout.is_paused = rollout.is_paused_by_job = rollout.is_outdated = False
             case a.Promote():
                 self.require(write.force or not rollout.is_paused, "the rollout is paused", 6)
-                state.put(place, Value(state.rollouts.pop(place).candidate), Origin.CANARY)
+                state.put(place, Value(state.rollouts.pop(place).candidate), write.by, Origin.CANARY)
             case a.Abort():
                 del state.rollouts[place]
 
@@ -325,7 +328,7 @@ class Expectation:
         can_rotate = is_explicit and before.can(write.by, "write", *covered)
         for place, value in self.changes.edits.items():
             if can_rotate and is_secret(before.stored(place)) and is_secret(value):
-                exempt.put(place, value)
+                exempt.put(place, value, write.by)
             elif set(before.readers(place)) & set(covered):
                 protected.append(place)
         is_changed = exempt.protected_values(namespace, policy) != self.after.protected_values(namespace, policy)

@@ -4,8 +4,10 @@ The model can share a wrong rule with the product. These properties can't, becau
 for and were told with what the product was observed to serve.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
 from typing import Any
 from urllib.error import HTTPError
 
@@ -14,13 +16,16 @@ from deployment import Deployment
 from timeline import ABSENT, Snapshot, Timeline, encode, take_snapshot
 from world import KEYS, Place, is_granted
 
-from features import has_origins
+from features import has_origins, is_after_0_5
 
 # Each fault has a guarantee, a symptom and details.
 Faults = Iterator[tuple[int, str, str]]
 # The commands that print the warnings of their plan.
 WARNING_COMMANDS = (a.Set, a.Txn, a.Import, a.Start, a.PromoteFrom, *a.UNDOING)
 BLANK = (encode(""), encode("", is_secret=True))
+RETRY_WINDOW = timedelta(minutes=10)
+# Counts the successful undos in the situations that only a particular series of actions creates.
+CASES: Counter[str] = Counter()
 
 
 @dataclass
@@ -35,11 +40,16 @@ class Attempt:
     targets: Snapshot = field(default_factory=dict)
     # Whether the action undoes one write, which was not an undo itself.
     undoes_edit: bool = False
+    # For a rollback without a version, the consecutive versions that have the entry's latest value, newest first.
+    equal_versions: list[Any] = field(default_factory=list)
     # What the CLI printed, if it performed the action.
     stderr: str | None = None
 
+    def notices_about(self, topic: str) -> list[Any]:
+        return [notice for notice in self.notices or () if notice.get("topic") == topic]
+
     def withdrawn_notices(self) -> list[Any]:
-        return [notice for notice in self.notices or () if notice.get("topic") == "withdrawn"]
+        return self.notices_about("withdrawn")
 
     def seems_rotated(self, place: Place) -> bool:
         """An undo doesn't decrypt secrets, so it can't know that a later version has the same content."""
@@ -67,7 +77,10 @@ class Properties:
             # The entry or the version doesn't exist.
             return attempt
         if version == "latest" and has_origins():
-            revision = self.skip_repeats(action.place, revision)
+            attempt.equal_versions = self.equal_versions(action.place)
+            # The binaries of 0.5 skip every repeat.
+            if are_retries(attempt.equal_versions) or not is_after_0_5():
+                revision = attempt.equal_versions[-1]["revision"]
         before = self.timeline.before(revision)
         after = self.timeline.after(revision)
         places = [Place(*action.scope, key) for key in KEYS]
@@ -82,15 +95,20 @@ class Properties:
         attempt.undoes_edit = target is before and not isinstance(after.cause, a.UNDOING)
         return attempt
 
-    def skip_repeats(self, place: Place, revision: int) -> int:
-        """Returns the revision that introduced the plaintext value that `revision` wrote to an entry."""
-        old = self.timeline.before(revision).served[place]
-        new = self.timeline.after(revision).served[place]
-        if new.is_secret or old.stable != new.stable:
-            return revision
-        if not (old.source and new.source and old.source[0] == new.source[0] == place):
-            return revision
-        return self.skip_repeats(place, int(self.deployment.revision(*place, str(old.source[1]))))
+    def equal_versions(self, place: Place) -> list[Any]:
+        """Returns an entry's versions back to the one that introduced its latest plaintext value."""
+        versions = []
+        for version in self.deployment.history(place):
+            # An erased version has no value to compare.
+            if version.get("erased"):
+                break
+            versions.append(version)
+            old = self.timeline.before(version["revision"]).served[place]
+            new = self.timeline.after(version["revision"]).served[place]
+            is_same_entry = old.source and new.source and old.source[0] == new.source[0] == place
+            if new.is_secret or old.stable != new.stable or not is_same_entry:
+                break
+        return versions
 
     def check_success(self, attempt: Attempt) -> Faults:
         """Observes the result of an action that succeeded."""
@@ -112,11 +130,17 @@ class Properties:
                 if all(proposal["comment"] != title for proposal in self.deployment.pending_proposals()):
                     proposed = self.proposals[title]
                     served = self.observe(proposed.action)
+                    count_cases(proposed)
                     yield from check_undo(proposed, served)
+                    yield from check_repeat_notice(proposed, served)
+                    # The reviewers are told the same, although the CLI doesn't print it after an approval.
+                    yield from check_repeat_notice(replace(proposed, notices=attempt.notices, stderr=None), served)
                     yield from check_notices(attempt, proposed.action, served)
             case a.Write():
                 served = self.observe(action)
+                count_cases(attempt)
                 yield from check_undo(attempt, served)
+                yield from check_repeat_notice(attempt, served)
                 yield from check_confirmation(attempt, served)
                 yield from check_notices(attempt, action, served)
                 yield from check_repetition(attempt, previous, served)
@@ -128,6 +152,54 @@ class Properties:
         served = take_snapshot(self.deployment, self.timeline.served)
         self.timeline = self.timeline.extend(cause, self.deployment.latest_revision(), served)
         return served
+
+
+def authors(versions: list[Any]) -> set[str]:
+    return {version.get("review", {}).get("proposed_by") or version["updated_by"] for version in versions}
+
+
+def are_retries(versions: list[Any]) -> bool:
+    """Returns whether the history shows that one author wrote all of these versions within the retry window."""
+    times = [datetime.strptime(version["updated_at"], "%Y-%m-%dT%H:%M:%S.%f%z") for version in versions]
+    return len(authors(versions)) == 1 and max(times) - min(times) <= RETRY_WINDOW
+
+
+def count_cases(attempt: Attempt) -> None:
+    versions = attempt.equal_versions
+    if len(versions) > 1:
+        if are_retries(versions):
+            CASES["rollback after a retry"] += 1
+        elif len(authors(versions)) > 1:
+            CASES["rollback after another author's repeat"] += 1
+        else:
+            CASES["rollback after a late repeat"] += 1
+
+
+def check_repeat_notice(attempt: Attempt, served: Snapshot) -> Faults:
+    """A rollback without a version says so if it skips versions or changes nothing, and never claims that falsely."""
+    action = attempt.action
+    if not (isinstance(action, a.Rollback) and attempt.equal_versions and is_after_0_5()):
+        return
+    if attempt.notices is None:
+        return
+    place, latest = action.place, attempt.equal_versions[0]["revision"]
+    old, new = attempt.basis.served[place], served[place]
+    is_unchanged = old.stable == new.stable
+    messages = [notice["message"] for notice in attempt.notices_about("repeat") if notice["kind"] == "warning"]
+    says_kept = any("keeps its value" in message for message in messages)
+    says_skipped = any("skipped" in message for message in messages)
+    details = f"{place}: served {old}, and now serves {new}; {attempt.notices}"
+    # An undo doesn't compare secrets. Adding or removing an override is a change, even if the value stays.
+    is_rewritten = old.source and new.source and old.source != new.source and old.source[0] == new.source[0] == place
+    if is_rewritten and is_unchanged and not new.is_secret and not says_kept:
+        yield 11, "changed nothing without saying so", details
+    is_repeat = len(attempt.equal_versions) > 1
+    if is_repeat and new.stable != attempt.basis.before(latest).served[place].stable and not says_skipped:
+        yield 11, "skipped versions without saying so", details
+    if (says_kept and not is_unchanged) or (messages and not is_repeat):
+        yield 11, "has a wrong notice about repeats", details
+    if attempt.stderr is not None and any(message not in attempt.stderr for message in messages):
+        yield 11, "the CLI didn't print a notice about repeats", f"{messages}; {attempt.stderr}"
 
 
 def check_undo(attempt: Attempt, served: Snapshot) -> Faults:

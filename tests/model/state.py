@@ -9,7 +9,7 @@ from actions import BulkWrite, EntryWrite
 from assignment import receives_candidate
 from world import ENVIRONMENTS, FILLER, KEYS, LAYERS, MASK, PLACES, PROTECTS, UNUSABLE, USERS, Place, is_granted
 
-from features import has_origins
+from features import has_origins, is_after_0_5
 
 
 class Value(NamedTuple):
@@ -34,6 +34,14 @@ class Origin(Flag):
 
 # New values, with `None` for a deletion.
 Edits = dict[Place, Value | None]
+
+
+class Authorship(NamedTuple):
+    """Who wrote a version, and when. The author of an approved change is the one who proposed it."""
+
+    author: str
+    # The number of `Wait` actions so far. Each takes longer than a retry, and a whole sequence otherwise takes less.
+    waits: int
 
 
 class Review(NamedTuple):
@@ -141,6 +149,9 @@ class State:
     rollouts: dict[Place, Rollout] = field(default_factory=dict)
     # Counts the rollout actions on each entry.
     rollout_updates: dict[Place, int] = field(default_factory=dict)
+    # One item for each version in `history`.
+    authorships: dict[Place, list[Authorship]] = field(default_factory=dict)
+    waits: int = 0
     proposals: dict[str, Proposal] = field(default_factory=dict)
     # The approvals that each namespace and environment requires.
     policies: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -205,12 +216,18 @@ class State:
         return self.at(max(self.last_written(place) - 1, 0))
 
     def before_change(self, place: Place) -> "State":
-        """Returns the state that a rollback returns to by default. It skips repeated plaintext values."""
-        value = self.stored(place)
-        before = self.before_latest(place)
-        while has_origins() and value and not value.is_secret and value == before.stored(place):
-            before = self.at(self.revision_of(place, len(before.versions(place))) - 1)
-        return before
+        """Returns the state that a rollback returns to by default. It skips retries of a plaintext value."""
+        versions, value = self.versions(place), self.stored(place)
+        if not (has_origins() and value) or value.is_secret:
+            return self.before_latest(place)
+        first = len(versions)
+        while first > 1 and versions[first - 2] == value:
+            first -= 1
+        are_retries = len(set(self.authorships[place][first - 1 :])) == 1
+        # The binaries of 0.5 skip every repeat.
+        if is_after_0_5() and not are_retries:
+            return self.before_latest(place)
+        return self.at(self.revision_of(place, first) - 1)
 
     def shares_rollout(self, other: "State", place: Place) -> bool:
         ours, theirs = self.rollouts.get(place), other.rollouts.get(place)
@@ -337,10 +354,11 @@ class State:
         """Returns the rollouts whose stable value changes if `place` is written."""
         return [other for other in self.rollouts if place in self.path(other)]
 
-    def put(self, place: Place, value: Value | None, origin: Origin = Origin.EDIT) -> None:
+    def put(self, place: Place, value: Value | None, author: str, origin: Origin = Origin.EDIT) -> None:
         for other in self.rollouts_over(place):
             self.rollouts[other].is_paused = self.rollouts[other].is_outdated = True
         self.history.setdefault(place, []).append(value)
+        self.authorships.setdefault(place, []).append(Authorship(author, self.waits))
         self.origins[place] = origin
 
     def erase(self, place: Place) -> None:
