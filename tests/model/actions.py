@@ -1,9 +1,11 @@
 """What users ask for. `model.py` says what each action means, and `interfaces.py` how to perform it."""
 
-from dataclasses import KW_ONLY, dataclass, fields
-from typing import Any, Literal
+from dataclasses import KW_ONLY, dataclass, fields, replace
+from typing import Any, Literal, TypeVar
 
 from world import Place
+
+from features import is_after_0_5
 
 
 @dataclass(kw_only=True)
@@ -115,9 +117,20 @@ class RevertTo(BulkWrite):
     place: Place
     version: int | None
     keys: tuple[str, ...] = ()
+    _: KW_ONLY
+    # Whether the plan restores the unlisted secrets that were rotated since, instead of skipping them.
+    restore_rotated: bool = False
 
 
 UNDOING = (Rollback, Revert, RevertTo)
+AnyAction = TypeVar("AnyAction", bound=Action)
+
+
+def with_implied_options(action: AnyAction) -> AnyAction:
+    """`force` implies `restore_rotated`, unless a fingerprint limits it to the plan that the user reviewed."""
+    if isinstance(action, RevertTo) and action.force and not action.planned and is_after_0_5():
+        return replace(action, restore_rotated=True)
+    return action
 
 
 @dataclass

@@ -6,10 +6,10 @@ from typing import Any
 import actions as a
 from promotion import promote
 from state import Changes, Proposal, State, Value, is_secret
-from undo import identity, restore, revert, revert_to, serve_again
+from undo import identity, restore, revert, revert_to, serve_again, was_rotated
 from world import API_KEY, KEYS, LOOKUP_ORDER, MASK, Place
 
-from features import has_origins
+from features import has_origins, is_after_0_5
 
 
 def changes_of(state: State, write: a.EntryWrite | a.BulkWrite, require: Callable[..., bool]) -> Changes:
@@ -48,9 +48,12 @@ def changes_of(state: State, write: a.EntryWrite | a.BulkWrite, require: Callabl
             written = revert(state, changes, state.at(revision - 1), state.at(revision))
             require(state.can(write.by, "read", *(other.environment for other in written)), "a permission is missing")
         case a.RevertTo(scope, place, version, keys):
-            then, places = state.at(state.revision_of(place, version)), [Place(*scope, key) for key in keys or KEYS]
+            revision = state.revision_of(place, version)
+            then, places = state.at(revision), [Place(*scope, key) for key in keys or KEYS]
             require(used_keys(state, scope), "the environment has no history")
             require(used_keys(state, scope).issuperset(keys), "a listed key has no history")
+            if is_after_0_5() and not (keys or write.restore_rotated):
+                changes.kept_secrets = {other for other in places if was_rotated(state, revision, other)}
             for other in places:
                 revert_to(state, changes, then, other)
             # Emptying an environment is more likely a mistyped revision.

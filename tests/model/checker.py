@@ -79,6 +79,8 @@ class Checker(ExitStack):
             case a.Txn() if action.filler:
                 # The model doesn't predict what a preview, a review or a revert does with filler entries.
                 return is_after_0_5() and not (action.preview or action.propose)
+            case a.RevertTo(restore_rotated=True) if not is_after_0_5():
+                return False
             case a.Revert(place, version) if self.state.revision_of(place, version) in self.state.fillers:
                 return False
             case a.Revert(place, version) | a.RevertTo(_, place, version):
@@ -176,14 +178,14 @@ class Checker(ExitStack):
             if can_plan(action) and not (
                 isinstance(action, a.Import) and action.propose and not declares_secrets(action)
             ):
-                wanted[previews.check_plan] = plan(numbered(action, self.state))
+                wanted[previews.check_plan] = plan(a.with_implied_options(numbered(action, self.state)))
         if isinstance(action, a.Approve) and has_plans():
             wanted[previews.check_saved_plan] = review(action, self.proposal_scopes[action.title])
         return {check: self.run(command) for check, command in wanted.items()}
 
     def prepare(self, action: a.Action, shown: dict[previews.Check, CompletedProcess[str]]) -> Attempt:
         """Collects what the properties need to know before an action."""
-        action = numbered(action, self.state)
+        action = a.with_implied_options(numbered(action, self.state))
         planned = shown.get(previews.check_plan) or shown.get(previews.check_saved_plan)
         if not planned and isinstance(action, a.EntryWrite | a.BulkWrite) and can_plan(action):
             planned = self.deployment.run(plan(action))
@@ -191,7 +193,8 @@ class Checker(ExitStack):
         document = json.loads(planned.stdout) if planned and not planned.returncode else None
         attempt = self.properties.prepare(action, document)
         # The model doesn't know which values are withdrawn. The properties check that such a write is rejected.
-        if self.expected.preview and may_conflict(attempt, observe.expected_snapshot(self.expected.preview)):
+        preview, kept = self.expected.preview, self.expected.changes.kept_secrets
+        if preview and may_conflict(attempt, observe.expected_snapshot(preview), kept):
             self.expected.may_fail = True
         return attempt
 
@@ -205,6 +208,8 @@ class Checker(ExitStack):
         last_revision = self.deployment.latest_revision() if isinstance(action, a.Restore) else None
         attempt = self.prepare(action, shown)
         yield from (self.violation(*fault) for fault in check_false_conflicts(attempt))
+        if attempt.notices is not None and attempt.skipped_secrets().keys() != expected.changes.kept_secrets:
+            yield self.violation(4, "the plan skipped the wrong secrets", str(attempt.notices))
 
         traces = repeats.traces(self.deployment) if repeats.is_repeat(self.state, action) else None
         response = self.run_action(offered.pop(action.via))

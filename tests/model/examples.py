@@ -62,6 +62,24 @@ EXAMPLES: dict[str, list[a.Action]] = {
         a.Set(SHOP, 4),
         a.Rollback(SHOP, None),
     ],
+    "reverts after a secret was written again": [
+        a.Set(SECRET, "value.001", True),
+        a.Set(SHOP, 1),
+        # She doesn't have `reveal`, so her import writes the unchanged secret too.
+        a.Import(SHOP[:2], {API_KEY: "value.001", LIMIT: 2}, by="ada"),
+        a.RevertTo(SHOP[:2], SHOP, 1, by="ada", preview=True),
+        a.RevertTo(SHOP[:2], SHOP, 1, via="http"),
+        # Edge inherits the new key.
+        a.Import(SHOP[:2], {API_KEY: "value.002", LIMIT: 3}, by="ada"),
+        a.RevertTo(("shop", "edge"), SHOP, 1, by="ci", propose="P1"),
+        a.Approve("P1", by="ada"),
+        # With a fingerprint, `force` restores no more than the plan showed.
+        a.Plan(a.RevertTo(SHOP[:2], SHOP, 1, force=True)),
+        a.RevertTo(SHOP[:2], SHOP, 1, force=True, planned=True),
+        a.RevertTo(SHOP[:2], SHOP, 1, force=True, via="http"),
+        a.Set(SECRET, "value.003", True),
+        a.RevertTo(SHOP[:2], SHOP, 1, force=True, preview=True),
+    ],
     "notices about secrets": [
         a.SecretSchema("shop"),
         a.Set(SECRET, "value.001", True),

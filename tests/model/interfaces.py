@@ -119,6 +119,9 @@ def cli(action: a.Action, state: State) -> str | None:
         # In the CLI, `--propose` confirms a promotion, so an unconfirmed proposal can't be expressed.
         case a.PromoteFrom(force=False, accept_routine=False) if action.propose:
             return None
+        # The CLI only sets this option with `--force`.
+        case a.RevertTo(restore_rotated=True, force=False):
+            return None
         case a.EntryWrite() | a.BulkWrite():
             options = f" --propose {action.propose}" * bool(action.propose) + f" --bypass {REASON}" * action.bypass
             options += (" --yes" if isinstance(action, a.PromoteFrom) else " --force") * action.force
@@ -268,7 +271,8 @@ def intent(write: a.EntryWrite | a.BulkWrite) -> dict[str, Any]:
         case a.Revert():
             return {"revert": {"revision": revision(write)}}
         case a.RevertTo():
-            return {"revert_to": present(**scope, revision=revision(write), keys=write.keys or None)}
+            options = present(keys=write.keys or None, restore_rotated=write.restore_rotated or None)
+            return {"revert_to": {**scope, "revision": revision(write), **options}}
         case a.Start(place):
             return {"start_rollout": {**scope, "key": place.key, "request": rollout_body(write)}}
     assert isinstance(write, a.EntryWrite), "only the CLI imports exports"

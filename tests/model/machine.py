@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from interfaces import can_plan
 from observe import VIEWS
-from state import State
+from state import State, is_secret
 from world import (
     API_KEY,
     APPLICATIONS,
@@ -178,7 +178,7 @@ class Machine(RuleBasedStateMachine):
         options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
-        options += [self.rerun_pipeline, self.repeat_and_roll_back] * has_origins()
+        options += [self.rerun_pipeline, self.repeat_and_roll_back, self.redeploy_and_revert] * has_origins()
         options += [self.write_large_transaction] * is_after_0_5()
         options += [self.review_with_checks] * can_forget_checks()
         options += [self.reapply_access, self.rebind] * has_repeatable_puts()
@@ -284,8 +284,43 @@ class Machine(RuleBasedStateMachine):
         points.sort(key=lambda point: -state.revision_of(*point))
         place, version = self.pick(points if self.one_in(3) else points[:5])
         revert_to = a.RevertTo(self.scope(), place, version, (self.pick(KEYS),) * self.one_in(4))
+        revert_to.restore_rotated = is_after_0_5() and self.one_in(6)
         reverts: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, version), revert_to]
         self.write(replace(self.pick(reverts), force=self.one_in(2)))
+
+    def redeploy_and_revert(self) -> None:
+        """Deploys a file with a secret, and returns to the point before. Without `reveal`, every import writes it."""
+        secrets = [place for place in PLACES if is_secret(self.state.stable(place))]
+        place = self.place([API_KEY], secrets)
+        point = self.latest_point(self.state)
+        if not point:
+            return
+        served = self.state.stable(place)
+        file = {API_KEY: served.data if served and not self.one_in(3) else self.value(API_KEY)}
+        # The environment either gets its own secret, or keeps inheriting one.
+        scope = self.pick([place, self.state.path(place)[-1]])[:2]
+        deploy = a.Import(scope, file, detect_secrets=True, by="ada", via=self.pick(INTERFACES))
+        if Expectation(self.state, deploy).objections:
+            self.push_through(replace(deploy, by="admin", source={API_KEY: self.value(API_KEY)}))
+        else:
+            self.run(deploy)
+        if not self.one_in(3):
+            self.push_through(a.Set(place._replace(key=LIMIT), self.value(LIMIT)))
+        if self.one_in(4):
+            self.push_through(self.pick([a.Delete(Place(*scope, API_KEY)), a.Rollback(Place(*scope, API_KEY), None)]))
+        revert = a.RevertTo(place[:2], *point, force=self.one_in(3))
+        revert.restore_rotated = is_after_0_5() and self.one_in(6)
+        if revert.force and self.one_in(2):
+            revert.bypass = True
+            self.run(a.Plan(revert))
+            self.run(replace(revert, planned=True))
+        else:
+            self.pick([self.push_through, self.push_through, self.write])(revert)
+
+    def latest_point(self, state: State) -> tuple[Place, int] | None:
+        """Returns the version that was written last in the current state or an earlier one."""
+        points = [(place, len(versions)) for place, versions in state.history.items() if versions]
+        return max(points, key=lambda point: self.state.revision_of(*point), default=None)
 
     def incident(self) -> None:
         """Keeps changing and undoing one entry. Independent choices rarely return to the same entry often enough."""
@@ -322,9 +357,8 @@ class Machine(RuleBasedStateMachine):
         """Returns one of the ways to undo the entry's latest version."""
         state, latest = self.state, len(self.state.versions(place))
         options: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, latest), a.Rollback(place, None)]
-        earlier = state.before_latest(place).history
-        if points := [(other, len(versions)) for other, versions in earlier.items() if versions]:
-            options.append(a.RevertTo(place[:2], *max(points, key=lambda point: state.revision_of(*point))))
+        if point := self.latest_point(state.before_latest(place)):
+            options.append(a.RevertTo(place[:2], *point))
         return self.pick(options)
 
     def push_through(self, write: a.EntryWrite | a.BulkWrite) -> None:

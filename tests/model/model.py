@@ -15,7 +15,8 @@ from world import API_KEY, APPLICATIONS, ENVIRONMENTS, FILLER, KEYS, LIMIT, PROT
 class Expectation:
     """An action must fail if there are `objections`. Otherwise, it must succeed unless `may_fail` is set."""
 
-    def __init__(self, before: State, action: a.Action) -> None:
+    def __init__(self, before: State, action: a.Action, is_plan: bool = False) -> None:
+        """`is_plan` means that the action is only planned. The request for a plan has no `force` field."""
         self.before, self.action = before, action
         # The state after a success. A failure changes nothing.
         self.after = before.copy()
@@ -29,7 +30,7 @@ class Expectation:
         # The entries that the audit log must list as bypassed.
         self.bypassed: set[Place] = set()
         self.require(action.by not in before.blocked, "the caller is blocked")
-        self.perform(action)
+        self.perform(action if is_plan else a.with_implied_options(action))
         self.pause_for_departures()
 
     def require(self, condition: object, objection: str, guarantee: int = 4) -> bool:
@@ -52,7 +53,7 @@ class Expectation:
                 is_reviewer = action.by in reviewers(before, proposal)
                 self.require(is_reviewer or action.by == proposal.write.by, "a permission is missing")
             case a.Plan(write):
-                planned = Expectation(before, write)
+                planned = Expectation(before, write, is_plan=True)
                 self.changes, self.preview = planned.changes, planned.preview
                 self.may_fail = bool(planned.objections) or (planned.may_fail and not planned.changes.places)
                 after.plan = Proposal(write, planned.changes, before)
@@ -248,7 +249,7 @@ class Expectation:
     def check_fingerprint(self, plan: Proposal) -> None:
         """A plan must fail if it now has other effects, and must not fail because of an unrelated entry."""
         state, basis, write = self.before, plan.basis, plan.write
-        reviewed = Expectation(basis, write).preview
+        reviewed = Expectation(basis, write, is_plan=True).preview
         is_same = plan.changes.edits == self.changes.edits
         if reviewed and self.preview:
             is_same &= basis.effects(reviewed, write.by) == state.effects(self.preview, write.by)

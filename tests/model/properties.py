@@ -14,7 +14,7 @@ from urllib.error import HTTPError
 import actions as a
 from deployment import Deployment
 from timeline import ABSENT, Snapshot, Timeline, encode, take_snapshot
-from world import KEYS, Place, is_granted
+from world import API_KEY, KEYS, Place, is_granted
 
 from features import has_origins, is_after_0_5
 
@@ -36,6 +36,7 @@ class Attempt:
     basis: Timeline
     # The notices of the action's plan, if it has one.
     notices: list[Any] | None
+    has_writes: bool
     # What an undo asks to serve again.
     targets: Snapshot = field(default_factory=dict)
     # Whether the action undoes one write, which was not an undo itself.
@@ -49,7 +50,15 @@ class Attempt:
         return [notice for notice in self.notices or () if notice.get("topic") == topic]
 
     def withdrawn_notices(self) -> list[Any]:
-        return self.notices_about("withdrawn")
+        """Returns the notices about withdrawn values that return."""
+        return [notice for notice in self.notices_about("withdrawn") if notice["kind"] != "skipped"]
+
+    def skipped_secrets(self) -> dict[Place, str]:
+        """Returns the secrets that the plan says it leaves as they are, each with its message."""
+        if not isinstance(self.action, a.EntryWrite | a.BulkWrite):
+            return {}
+        notices = (notice for notice in self.notices_about("withdrawn") if notice["kind"] == "skipped")
+        return {Place(*self.action.scope, notice["key"]): notice["message"] for notice in notices}
 
     def seems_rotated(self, place: Place) -> bool:
         """An undo doesn't decrypt secrets, so it can't know that a later version has the same content."""
@@ -67,7 +76,7 @@ class Properties:
 
     def prepare(self, action: a.Action, plan: Any) -> Attempt:
         """`action` must have version numbers instead of positions."""
-        attempt = Attempt(action, self.timeline, plan and plan["notices"])
+        attempt = Attempt(action, self.timeline, plan and plan["notices"], has_writes=bool(plan and plan["writes"]))
         if not isinstance(action, a.UNDOING):
             return attempt
         version = action.version or ("latest" if isinstance(action, a.Rollback) else "start")
@@ -126,12 +135,13 @@ class Properties:
                 served = self.timeline.served
                 targets = {at: old for at, old in attempt.targets.items() if old.stable != served[at].stable}
                 self.proposals[title] = replace(attempt, targets=targets)
+                yield from check_skip_notices(attempt)
             case a.Approve(title):
                 if all(proposal["comment"] != title for proposal in self.deployment.pending_proposals()):
                     proposed = self.proposals[title]
                     served = self.observe(proposed.action)
                     count_cases(proposed)
-                    yield from check_undo(proposed, served)
+                    yield from check_undo(proposed, attempt.basis.served, served)
                     yield from check_repeat_notice(proposed, served)
                     # The reviewers are told the same, although the CLI doesn't print it after an approval.
                     yield from check_repeat_notice(replace(proposed, notices=attempt.notices, stderr=None), served)
@@ -139,7 +149,8 @@ class Properties:
             case a.Write():
                 served = self.observe(action)
                 count_cases(attempt)
-                yield from check_undo(attempt, served)
+                yield from check_undo(attempt, attempt.basis.served, served)
+                yield from check_skip_notices(attempt)
                 yield from check_repeat_notice(attempt, served)
                 yield from check_confirmation(attempt, served)
                 yield from check_notices(attempt, action, served)
@@ -173,6 +184,19 @@ def count_cases(attempt: Attempt) -> None:
             CASES["rollback after another author's repeat"] += 1
         else:
             CASES["rollback after a late repeat"] += 1
+    action = attempt.action
+    if not isinstance(action, a.RevertTo) or action.keys:
+        return
+    skipped = attempt.skipped_secrets()
+    for place in skipped:
+        current, target = attempt.basis.served[place], attempt.targets.get(place)
+        CASES["revert skips a secret"] += 1
+        CASES["revert skips a secret that is inherited"] += bool(current.source and current.source[0] != place)
+        CASES["revert skips a secret that is unchanged"] += not target or target.stable == current.stable
+        CASES["revert skips a secret, and has nothing else to do"] += not attempt.has_writes
+        CASES["revert skips a secret despite force"] += action.force
+    if action.restore_rotated and any(notice["key"] == API_KEY for notice in attempt.withdrawn_notices()):
+        CASES["revert restores a withdrawn secret with force"] += 1
 
 
 def check_repeat_notice(attempt: Attempt, served: Snapshot) -> Faults:
@@ -202,12 +226,29 @@ def check_repeat_notice(attempt: Attempt, served: Snapshot) -> Faults:
         yield 11, "the CLI didn't print a notice about repeats", f"{messages}; {attempt.stderr}"
 
 
-def check_undo(attempt: Attempt, served: Snapshot) -> Faults:
-    """An unforced undo serves what was served before."""
+def check_skip_notices(attempt: Attempt) -> Faults:
+    """Only `revert --to` skips a secret, and only one that is unlisted, was replaced, and has a served successor."""
+    action = attempt.action
+    can_skip = isinstance(action, a.RevertTo) and not (action.keys or action.restore_rotated)
+    for place, message in attempt.skipped_secrets().items():
+        target = attempt.targets.get(place)
+        is_replaced = target and target.is_secret and attempt.basis.was_replaced(place, target)
+        if not (can_skip and is_replaced and attempt.basis.served[place].is_secret):
+            yield 11, "skipped a value that it should restore", f"{place}: {target}; {attempt.notices}"
+        if attempt.stderr is not None and message not in attempt.stderr:
+            yield 11, "the CLI didn't mention a skipped secret", f"{place}: {attempt.stderr}"
+
+
+def check_undo(attempt: Attempt, previous: Snapshot, served: Snapshot) -> Faults:
+    """An unforced undo serves what was served before. A secret that its plan skipped stays, even with `force`."""
+    skipped = attempt.skipped_secrets()
+    for place in skipped:
+        if served[place] != previous[place]:
+            yield 11, "changed a skipped secret", f"{place}: served {previous[place]}, but now serves {served[place]}"
     if not isinstance(attempt.action, a.UNDOING) or attempt.action.force:
         return
     for place, target in attempt.targets.items():
-        if (found := served[place].stable) != target.stable:
+        if place not in skipped and (found := served[place].stable) != target.stable:
             yield 11, "serves another value than before", f"{place}: served {target.stable}, but now serves {found}"
 
 
@@ -231,12 +272,12 @@ def unconfirmed(attempt: Attempt, served: Snapshot) -> list[tuple[Place, str]]:
     ]
 
 
-def may_conflict(attempt: Attempt, served: Snapshot) -> bool:
+def may_conflict(attempt: Attempt, served: Snapshot, kept_secrets: set[Place]) -> bool:
     """Returns whether a withdrawn value is a valid reason to reject a write that would serve this snapshot."""
     action = attempt.action
     if not isinstance(action, a.Write) or action.force:
         return False
-    chosen = (place for place in attempt.targets if is_chosen_by_product(action, place.key, True))
+    chosen = (place for place in attempt.targets.keys() - kept_secrets if is_chosen_by_product(action, place.key, True))
     return bool(unconfirmed(attempt, served)) or any(map(attempt.seems_rotated, chosen))
 
 

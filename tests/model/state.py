@@ -107,6 +107,8 @@ class Changes:
     # Whether a revert leaves out a part of what the user asked for.
     has_skipped: bool = False
     may_have_skipped: bool = False
+    # The rotated secrets that a revert leaves as they are. Unlike the other skipped parts, they never fail it.
+    kept_secrets: set[Place] = field(default_factory=set)
 
     @property
     def places(self) -> set[Place]:

@@ -1,5 +1,7 @@
 """Works out the writes that make an environment serve what it served earlier."""
 
+from itertools import pairwise
+
 from state import Changes, Origin, State, Value, is_secret
 from world import PLACES, Place
 
@@ -57,9 +59,30 @@ def revert(state: State, changes: Changes, before: State, after: State) -> set[P
     return written | started | ended
 
 
+def was_rotated(state: State, revision: int, place: Place) -> bool:
+    """Returns whether a new value, and not an undo, has replaced the secret that `place` served at a revision."""
+    states = [state.at(later) for later in range(revision, len(state.revisions) + 1)]
+    secret = states[0].stable(place)
+    # Skipping a deleted secret would leave applications without a key. An erased one remains a conflict.
+    if not (secret and secret.is_secret and is_secret(state.stable(place))) or secret.is_erased:
+        return False
+    served = [identity(each, each.path(place)[-1]) for each in states]
+    # Removing an override can expose the same version again.
+    last_served = max(index for index, version in enumerate(served) if version == served[0])
+    for index, (before, after) in enumerate(pairwise(states[last_served:])):
+        written = [other for other in place.lookup_order() if after.has_changed(before, other)]
+        if any(Origin.UNDO in after.origins[other] for other in written):
+            if index == 0:
+                return False
+        elif after.stable(place) and after.path(place)[-1] in written:
+            return True
+    return False
+
+
 def revert_to(state: State, changes: Changes, then: State, place: Place) -> None:
     """Restores what `place` served then, and aborts a rollout that has started there since."""
-    serve_again(state, changes, then, place)
+    if place not in changes.kept_secrets:
+        serve_again(state, changes, then, place)
     if place in state.rollouts and not state.shares_rollout(then, place):
         changes.aborts.add(place)
     changes.has_skipped |= then.describe(place).rollout not in (None, state.describe(place).rollout)
