@@ -1,6 +1,7 @@
 //! Tests undos after a deploy that wrote every key, including those that didn't change.
 
-use llm_config_tests::Clock;
+use jiff::{SignedDuration, Timestamp};
+use llm_config_tests::{Clock, wait_until};
 use serde_json::Value;
 
 use super::harness::Cli;
@@ -24,6 +25,11 @@ fn rollback_skips_a_retry_but_not_a_later_deploy() {
     assert_eq!(served(&cli, "retried"), "retired");
 
     clock.set_hours_ahead(1);
+    wait_until("the cluster's time follows the clock", || {
+        let written = cli.json("set n time 1");
+        let time: Timestamp = written["updated_at"].as_str().unwrap().parse().unwrap();
+        time > Timestamp::now() + SignedDuration::from_mins(30)
+    });
     // The later deploy is retried too, which must not make it a retry of the earlier one.
     for _ in 0..2 {
         cli.ok("set n redeployed current --string");
