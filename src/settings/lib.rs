@@ -351,7 +351,9 @@ impl Settings {
     }
 
     pub fn to_yaml(&self) -> Result<String, SettingsError> {
-        serde_saphyr::to_string(self)
+        // Scripts read each option from one line, so a long path must not be folded.
+        let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+        serde_saphyr::to_string_with_options(self, options)
             .map_err(|error| SettingsError(format!("--print-config: {error}")))
     }
 }
