@@ -144,6 +144,20 @@ ACCEPTED: dict[str, list[Difference]] = {
         )
         for sdk in ("python", "node", "rust")
     ],
+    "A candidate that was only predicted to fail was withheld, so no render could disprove the prediction.": [
+        *(
+            Failure(f"ce19740c current {sdk}: *{case}*", error)
+            for sdk in ("python", "node", "rust")
+            for case, error in (
+                ("an arriving candidate that needs a new variable is rejected", '"?stable"*got {*rollout@1'),
+                ("a rejection is withdrawn once a render supplies the variable", 'text: "old a"*got {*new b'),
+            )
+        ),
+        Failure(
+            "ce19740c current node: predicts render failures for at most 4,096 prompts",
+            "+   'rollout@2',*-   'base@2',",
+        ),
+    ],
     "A restore reused the versions of lost writes, so a stale compare-and-set succeeded. Versions now jump.": [
         Failure(name, "error: *a new entry has version 1")
         for name in (
