@@ -15,6 +15,8 @@ use crate::Service;
 use crate::clients::reports::Survey;
 use crate::error::Result;
 
+const RESUMES: &str = "the rollout resumes once the client renders the candidate";
+
 impl Service {
     /// Returns the pause that a verdict calls for, if any.
     pub(super) fn pause_for(
@@ -25,6 +27,7 @@ impl Service {
         let txn = match verdict {
             Verdict::Predicted { reason, client } if self.supports(Feature::RolloutHolds)? => {
                 tracing::warn!(rollout = %status.step.address, id = status.id, reason, "holding rollout");
+                let reason = format!("{reason}, as predicted from earlier renders; {RESUMES}");
                 steps::hold(status, &reason, client)?
             }
             Verdict::Predicted { reason, .. }

@@ -292,7 +292,7 @@ impl WaitCondition {
             !client.rejected_rollouts.is_empty() || problem.starts_with(PREFIX)
         }) {
             say!(
-                "a rollout is paused when a client rejects it; run `llm-config rollout abort` to end it"
+                "a rollout is paused when a client rejects it; see why with `llm-config rollout get`, or run `llm-config rollout abort` to end it"
             );
         } else if rejecting.is_empty()
             && list.items.iter().any(|client| client.problem.is_some())
