@@ -73,8 +73,9 @@ impl Repeats {
         }
         let message = if self.are_retries() {
             format!(
-                "is rolled back to before version {first}; the versions after it, up to {latest}, are skipped as retries by {}",
-                self.latest.author()
+                "is rolled back to before version {first}; the versions after it, up to {latest}, are skipped as retries by {}; to keep the value instead, run `{}`",
+                self.latest.author(),
+                command(latest)
             )
         } else {
             let resolution = match &self.different {
