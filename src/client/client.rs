@@ -544,6 +544,7 @@ impl Client {
             let mut rejecting_nodes = 0;
             let mut failed_connections = 0;
             let mut avoided = Vec::new();
+            let mut skipped_wait = None;
             loop {
                 let started_at = Instant::now();
                 let token = self.credential();
@@ -574,10 +575,17 @@ impl Client {
                 if failure.is_node_overload() {
                     // The requested delay only applies to that node.
                     if self.nodes().pick_other(&avoided).is_some() {
-                        wait = Duration::ZERO;
+                        skipped_wait = Some(std::mem::take(&mut wait));
                     } else {
                         avoided.clear();
                     }
+                }
+                // The alternative to an overloaded node is down, which is no reason to give up.
+                let mut gives_up = unreachable && !options.wait_for_ready;
+                if gives_up && let Some(requested) = skipped_wait.take() {
+                    wait = requested;
+                    avoided.clear();
+                    gives_up = false;
                 }
                 if self.can_skip_old_node(&failure) && self.nodes().pick_other(&avoided).is_some() {
                     continue;
@@ -602,7 +610,7 @@ impl Client {
                 tracing::debug!(failures, pause_ms, %reason, "attempt failed");
                 if self.once
                     || Instant::now() + delay + needed > deadline
-                    || unreachable && !options.wait_for_ready
+                    || gives_up
                     || self.fail_fast
                         && failed_connections >= self.nodes().count()
                         && self.nodes().are_all_failing()

@@ -47,6 +47,21 @@ async fn retries_reuse_idempotency_key() {
 }
 
 #[tokio::test]
+async fn overloaded_node_is_retried_if_the_other_one_is_down() {
+    let node = Fake::start().await;
+    node.set_leader(&node.endpoint());
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let endpoints = [node.endpoint(), format!("http://{closed}")];
+    let client = Client::with_options(endpoints, Options::default().wait_for_ready(false)).unwrap();
+    // The first call can start with the node that is down.
+    if client.set(set()).await.is_err() {
+        client.set(set()).await.unwrap();
+    }
+    node.reply([Reply::Reject("OVERLOADED")]);
+    client.set(set()).await.unwrap();
+}
+
+#[tokio::test]
 async fn rate_limited_write_waits_and_retries_on_leader() {
     let (follower, leader) = (Fake::start().await, Fake::start().await);
     follower.set_leader(&leader.endpoint());
