@@ -74,9 +74,9 @@ document! {
         message: String,
         /// For a warning that a prompt requires new variables, their names (at most 20).
         new_variables: Vec<String>,
-        /// What the notice is about: `alerts`, `credential`, `empty`, `key`, `metadata`, `override`,
-        /// `plaintext`, `prompt`, `provider`, `repeat`, `routine`, `schema`, `type` or `withdrawn`.
-        /// Otherwise omitted.
+        /// What the notice is about: `alerts`, `credential`, `empty`, `incomplete`, `key`, `metadata`,
+        /// `override`, `plaintext`, `prompt`, `provider`, `repeat`, `routine`, `schema`, `type` or
+        /// `withdrawn`. Otherwise omitted.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[schema(required = false)]
         topic: String,

@@ -20,8 +20,9 @@ use crate::basis;
 use crate::change_log;
 use crate::checked::CheckedCommand;
 use crate::command::{
-    AuditRetention, BootstrapCluster, Command, Compact, Node, Operation, RemovedNode, Txn, TxnOp,
+    AuditRetention, BootstrapCluster, Command, Node, Operation, RemovedNode, Txn, TxnOp,
 };
+use crate::deleted;
 use crate::entry::Change;
 use crate::environments;
 use crate::feature::Feature;
@@ -332,7 +333,24 @@ fn execute_operation<R: Reader + ?Sized>(
         Operation::RemoveEnvironment(name) => {
             environments::remove(writer.store, &mut writer.meta, *name)
         }
-        Operation::Compact(compact) => Ok(compact_history(&mut writer.meta, *compact)?),
+        Operation::Compact(compact) => {
+            raise_floor(&mut writer.meta, compact.revision)?;
+            if writer.meta.supports(Feature::DeletedHistory) {
+                deleted::purge_everywhere(&mut writer.meta, compact.revision);
+                deleted::continue_purge(writer.store, &mut writer.meta)?;
+            }
+            Ok(Outcome::Compacted)
+        }
+        Operation::Discard(discard) => {
+            raise_floor(&mut writer.meta, discard.revision)?;
+            discard.request_purges(writer.store, &mut writer.meta)?;
+            deleted::continue_purge(writer.store, &mut writer.meta)?;
+            Ok(Outcome::Compacted)
+        }
+        Operation::LimitChangeLog(entries) => {
+            writer.meta.history.change_log_entries_max = Some(*entries);
+            Ok(Outcome::Done)
+        }
         Operation::ConfirmBackup(confirm) => Ok(confirm.apply(&mut writer.meta)?),
         Operation::AdvanceNotifications(revision) => {
             let meta = &mut writer.meta;
@@ -389,6 +407,10 @@ fn execute_operation<R: Reader + ?Sized>(
             if activates(Feature::TokenSuspension) && writer.meta.active_format == 0 {
                 Suspension::default().after(SUSPEND_AFTER_MS_DEFAULT).store(writer.store);
             }
+            if activates(Feature::DeletedHistory) && writer.meta.oldest_revision > 1 {
+                let evicted = change_log::last_evicted(&*writer.store, &writer.meta)?;
+                writer.meta.history.evicted_before_upgrade = Some(evicted);
+            }
             writer.meta.active_format = writer.meta.active_format.max(*format);
             Ok(Outcome::Done)
         }
@@ -428,16 +450,14 @@ fn transact<R: Reader + ?Sized>(writer: &mut Writer<'_, '_, R>, txn: &Txn) -> Qu
 /// Raises the compaction floor. Compacting to an older revision is a no-op. Compacting to the next
 /// revision is allowed, and empties the change log so that the most recent deletion can be purged
 /// too.
-fn compact_history(meta: &mut Meta, compact: Compact) -> Result<Outcome, Rejection> {
-    if compact.revision > meta.revision + 1 {
-        let reason = format!(
-            "{} is in the future; the current revision is {}",
-            compact.revision, meta.revision
-        );
+fn raise_floor(meta: &mut Meta, revision: u64) -> Result<(), Rejection> {
+    if revision > meta.revision + 1 {
+        let reason =
+            format!("{revision} is in the future; the current revision is {}", meta.revision);
         return Err(InvalidArgument::new("revision", reason).into());
     }
-    meta.oldest_revision = meta.oldest_revision.max(compact.revision);
-    Ok(Outcome::Compacted)
+    meta.oldest_revision = meta.oldest_revision.max(revision);
+    Ok(())
 }
 
 fn bootstrap_cluster<R: Reader + ?Sized>(

@@ -102,6 +102,8 @@ pub(crate) fn count_change(meta: &mut Meta, operation: &Operation, wrote_entries
         | Operation::AdvanceNotifications(_)
         | Operation::AdvanceAuditNotifications(_)
         | Operation::Compact(_)
+        | Operation::Discard(_)
+        | Operation::LimitChangeLog(_)
         | Operation::RegisterNode(_)
         | Operation::Identity(IdentityOperation::RecordSignIn(_))
         | Operation::Sweep => false,

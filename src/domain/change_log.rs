@@ -5,14 +5,19 @@
 //! advances immediately and always to a revision boundary. Rows below the floor are then removed
 //! incrementally to bound the work per command.
 //!
-//! A version is retained as long as it is part of the entry's history or referenced by the log.
-//! When a tombstone is evicted from the log and the entry has not been recreated, the entry is
-//! purged to reclaim its space. Before format 3, the tombstone itself was never purged.
+//! A version that drops out of its entry's history is *displaced* by the write that pushed it out, and
+//! is removed together with that write's row. Its own row is older, so the log no longer needs it. The
+//! row says everything that its eviction must do, so neither writing nor evicting it reads a version.
+//! When the row of a deletion is evicted, [`crate::deleted`] takes over the entry.
+//!
+//! Before format 9, a version was removed as soon as it was in neither the history nor the log, and a
+//! deleted entry was purged with its row. Before format 3, the tombstone itself was never purged.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::deleted::{self, Deletions, Moment};
 use crate::entry::Entry;
 use crate::feature::Feature;
 use crate::key_ring;
@@ -22,18 +27,29 @@ use crate::meta::Meta;
 use crate::names::Address;
 use crate::overlay::Overlay;
 use crate::query;
-use crate::record::{ChangeRecord, Forgotten, Head, Record, Version};
-use crate::store::{Order, Reader, StoreError};
+use crate::record::{ChangeRecord, Eviction, Head, Record, Version};
+use crate::store::{self, Order, Reader, StoreError};
 
 /// Appends a row for a new version. `version_bytes` is the size of the version record.
 pub(crate) fn append<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
     entry: &Entry,
+    head: &Head,
     sequence: u32,
     version_bytes: usize,
 ) -> Result<(), StoreError> {
-    let row = ChangeRecord::new(&entry.address, entry.version, version_bytes as u64);
+    let mut row = ChangeRecord::new(&entry.address, entry.version, version_bytes as u64);
+    if meta.supports(Feature::DeletedHistory) {
+        let displaced = head.numbering().before(head.latest_version, meta.history_limit);
+        row.eviction = Some(Eviction {
+            displaced_version: (displaced >= head.oldest_version.max(1)).then_some(displaced),
+            had_secrets: head.had_secrets,
+            is_deletion: entry.deleted(),
+        });
+    } else {
+        trim_history(store, meta, &entry.address, head)?;
+    }
     store.put(keys::change(entry.revision, sequence), row.to_bytes());
     meta.change_log_entries += 1;
     meta.change_log_bytes += version_bytes as u64;
@@ -41,8 +57,8 @@ pub(crate) fn append<R: Reader + ?Sized>(
 }
 
 /// Removes the version that dropped out of history when `head` was written, unless the log still
-/// references it.
-pub(crate) fn trim_history<R: Reader + ?Sized>(
+/// references it. Only used before format 9.
+fn trim_history<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &Meta,
     address: &Address,
@@ -68,7 +84,7 @@ pub(crate) fn trim_history<R: Reader + ?Sized>(
 
 /// Removes a version. If the entry has ever been a secret, reads the version first to remove it
 /// from the data key index.
-fn remove_version<R: Reader + ?Sized>(
+pub(crate) fn remove_version<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     address: &Address,
     version: u64,
@@ -82,6 +98,24 @@ fn remove_version<R: Reader + ?Sized>(
         key_ring::unlink(store, address, key_version, version);
     }
     store.delete(key);
+    Ok(())
+}
+
+/// Removes the versions of a deleted entry that precede `end`, and subtracts them from `budget`.
+pub(crate) fn remove_versions_before<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+    meta: &Meta,
+    address: &Address,
+    head: &Head,
+    end: u64,
+    budget: &mut usize,
+) -> Result<(), StoreError> {
+    let oldest = head.oldest_shown(meta.history_limit);
+    let versions = head.numbering().down_from(end).skip(1);
+    for version in versions.take_while(|version| *version >= oldest) {
+        remove_version(store, address, version, head.had_secrets)?;
+        *budget = budget.saturating_sub(1);
+    }
     Ok(())
 }
 
@@ -107,7 +141,8 @@ pub(crate) fn evict<R: Reader + ?Sized>(
     meta: &mut Meta,
     added: usize,
 ) -> Result<(), StoreError> {
-    let above_limit = meta.change_log_entries > limits::CHANGE_LOG_ENTRIES_MAX
+    let entries_max = meta.history.change_log_entries_max.unwrap_or(limits::CHANGE_LOG_ENTRIES_MAX);
+    let above_limit = meta.change_log_entries > entries_max
         || meta.change_log_bytes > limits::CHANGE_LOG_BYTES_MAX;
     if !above_limit && meta.change_log_start >= meta.oldest_revision {
         return Ok(());
@@ -120,20 +155,11 @@ pub(crate) fn evict<R: Reader + ?Sized>(
     let (rows, mut next) = oldest_rows(store, meta.change_log_start, floor, rows_max)?;
     for row in rows {
         meta.oldest_revision = meta.oldest_revision.max(row.revision + 1);
-        let (version, bytes) = (row.record.version, row.record.bytes);
-        let address = row.record.address()?;
-        let head = query::head(store, &address)?.unwrap_or_default();
-        if version <= head.numbering().before(head.latest_version, meta.history_limit) {
-            remove_version(store, &address, version, head.had_secrets)?;
-        } else if version == head.latest_version && !head.live {
-            if !purge_history(store, meta, &address, head, &mut budget)? {
-                // Out of budget. Leave the row in place for the next command to finish.
-                next = Some(row.revision);
-                break;
-            }
-            if meta.supports(Feature::Purging) {
-                purge_key(store, &address, version)?;
-            }
+        let bytes = row.record.bytes;
+        if !release(store, meta, row.record, &mut budget)? {
+            // Out of budget. Leave the row in place for the next command to finish.
+            next = Some(row.revision);
+            break;
         }
         meta.change_log_entries = meta.change_log_entries.saturating_sub(1);
         meta.change_log_bytes = meta.change_log_bytes.saturating_sub(bytes);
@@ -143,43 +169,111 @@ pub(crate) fn evict<R: Reader + ?Sized>(
     Ok(())
 }
 
+/// Removes or hands over what a row kept in the store. Returns `false` if the budget ran out, in which
+/// case a later command must repeat the call.
+fn release<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+    meta: &mut Meta,
+    row: ChangeRecord,
+    budget: &mut usize,
+) -> Result<bool, StoreError> {
+    let version = row.version;
+    let eviction = row.eviction;
+    let address = row.address()?;
+    if let Some(Eviction { displaced_version, had_secrets, is_deletion }) = eviction {
+        if let Some(displaced) = displaced_version {
+            remove_version(store, &address, displaced, had_secrets)?;
+        }
+        if !is_deletion {
+            return Ok(true);
+        }
+    }
+
+    let head = query::head(store, &address)?.unwrap_or_default();
+    let is_hidden = version <= head.numbering().before(head.latest_version, meta.history_limit);
+    if is_hidden && eviction.is_none() {
+        remove_version(store, &address, version, head.had_secrets)?;
+    }
+    let is_still_deleted = version == head.latest_version && !head.live;
+    if !is_still_deleted {
+        return Ok(true);
+    }
+    if meta.supports(Feature::DeletedHistory) {
+        if *budget == 0 {
+            return Ok(false);
+        }
+        deleted::keep(store, meta, &address, head, budget)?;
+        return Ok(true);
+    }
+    if !purge_history(store, meta, &address, head, budget)? {
+        return Ok(false);
+    }
+    if meta.supports(Feature::Purging) {
+        purge_key(store, &address, version)?;
+    }
+    Ok(true)
+}
+
+/// Returns a moment that no evicted change is later than.
+pub(crate) fn last_evicted<R: Reader + ?Sized>(
+    reader: &R,
+    meta: &Meta,
+) -> Result<Moment, StoreError> {
+    let range = (keys::change(meta.oldest_revision, 0), keys::changes_end());
+    let first = store::first(reader, range, 1, |_, value| ChangeRecord::from_bytes(value))?.pop();
+    let time_ms = match first {
+        Some(row) => {
+            let version = row.version;
+            query::referenced_version(reader, &row.address()?, version)?.updated_at_ms
+        }
+        None => meta.last_time_ms,
+    };
+    Ok(Moment { revision: meta.oldest_revision - 1, time_ms })
+}
+
 /// Returns the lowest compaction revision that deletes at least `bytes` of keys and values, or `None`
 /// if compacting the whole log would delete less.
 ///
-/// A row's own size says little, because compaction keeps the history of existing entries. This
-/// function therefore runs the eviction of each revision, and discards its writes.
+/// A row's own size says little, because compaction keeps the history of entries. This function
+/// therefore runs the eviction of each revision, and discards its writes.
 pub fn compaction_that_frees<R: Reader + ?Sized>(
     reader: &R,
     bytes: u64,
 ) -> Result<Option<u64>, StoreError> {
     let mut meta = Meta::from_record(reader.get(&keys::meta())?)?;
-    // A log that is over its limits would be trimmed by a whole batch instead of one revision.
-    meta.change_log_entries = 0;
-    meta.change_log_bytes = 0;
     let mut freed_bytes = 0;
     while meta.change_log_start <= meta.revision {
-        let mut scratch = Overlay::new(reader);
-        meta.oldest_revision = meta.change_log_start + 1;
-        while meta.change_log_start < meta.oldest_revision {
-            evict(&mut scratch, &mut meta, 0)?;
-        }
-        for (key, new_value) in scratch.into_writes() {
-            if new_value.is_none()
-                && let Some(old_value) = reader.get(&key)?
-            {
-                freed_bytes += (key.len() + old_value.len()) as u64;
-            }
-        }
+        let revision = meta.change_log_start + 1;
+        freed_bytes += compact_in_scratch(reader, &mut meta, revision)?.1;
         if freed_bytes >= bytes {
-            return Ok(Some(meta.oldest_revision));
+            return Ok(Some(revision));
         }
     }
     Ok(None)
 }
 
+/// Evicts the rows before `revision` without changing the store. Returns the resulting state, and the
+/// number of bytes that it saves.
+pub(crate) fn compact_in_scratch<'r, R: Reader + ?Sized>(
+    reader: &'r R,
+    meta: &mut Meta,
+    revision: u64,
+) -> Result<(Overlay<'r, R>, u64), StoreError> {
+    // A log that is over its limits would be trimmed by a whole batch, beyond `revision`.
+    meta.change_log_entries = 0;
+    meta.change_log_bytes = 0;
+    meta.oldest_revision = revision;
+    let mut scratch = Overlay::new(reader);
+    while meta.change_log_start < revision {
+        evict(&mut scratch, meta, 0)?;
+    }
+    let freed_bytes = scratch.freed_bytes()?;
+    Ok((scratch, freed_bytes))
+}
+
 /// Removes up to `budget` versions that precede a tombstone, oldest first, and returns whether all
 /// of them are gone. The log no longer references these versions. The tombstone is kept because it
-/// records who deleted the entry and is needed to replay the delete.
+/// records who deleted the entry and is needed to replay the delete. Only used before format 9.
 fn purge_history<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &Meta,
@@ -209,9 +303,8 @@ fn purge_key<R: Reader + ?Sized>(
 ) -> Result<(), StoreError> {
     store.delete(keys::version(address, version));
     store.delete(keys::head(address));
-    if version > query::forgotten_version(store, address)? {
-        let key = keys::forgotten(&address.namespace, address.environment);
-        store.put(key, Forgotten { version }.to_bytes());
+    if version > Deletions::load(store, address)?.purged_version {
+        Deletions::with_purged_version(version).store(store, address);
     }
     Ok(())
 }

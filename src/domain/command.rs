@@ -150,8 +150,12 @@ pub enum Operation {
     SetPolicy(SetPolicy),
     /// Lets a name count as a person again, except under the policies that list it as a check.
     ForgetCheck(String),
-    /// Compacts the change log.
+    /// Compacts the change log, and purges the entries that were deleted before its new start.
     Compact(Compact),
+    /// Frees space by compacting the change log and purging selected deleted entries.
+    Discard(crate::Discard),
+    /// Lowers the maximum number of changes in the change log, so that tests can overflow it.
+    LimitChangeLog(u64),
     /// Records that the notifications for all earlier revisions have been handled.
     AdvanceNotifications(u64),
     /// Records that the notifications for all earlier audit records have been handled.
@@ -614,6 +618,8 @@ impl Operation {
                 [Action::Bypass, Action::Write].map(|action| set.scope.need(action)).into()
             }
             Self::Compact(_)
+            | Self::Discard(_)
+            | Self::LimitChangeLog(_)
             | Self::UpdateMembership(_)
             | Self::AddEnvironment(_)
             | Self::RemoveEnvironment(_) => vec![Need::Everywhere(Action::Cluster)],

@@ -10,6 +10,7 @@ use prost::Message;
 
 use crate::access::Scope;
 use crate::command::{Operation, TxnOp};
+use crate::deleted::WithDeleted;
 use crate::identity::{self, IdentityOperation};
 use crate::outcome::{Outcome, Rejection};
 use crate::query::{self, QueryResult};
@@ -80,7 +81,7 @@ pub fn used_by<R: Reader + ?Sized>(
     let (start, end) = keys::custom_heads(namespace);
     let mut next = Some(start);
     while let Some(from) = next.take() {
-        reader.scan(&from, &end, Order::Ascending, &mut |key, _| {
+        WithDeleted(reader).scan(&from, &end, Order::Ascending, &mut |key, _| {
             let environment = keys::head_address(key)?.environment;
             used.push(environment);
             next = Some(keys::head_range(namespace, environment, "", None).1);

@@ -142,7 +142,9 @@ features! {
     /// A version can have an attachment, in which a proposal keeps its author's notices.
     Attachments,
     /// A rollout can be paused for a client's prediction, and then resumes without a user.
-    RolloutHolds;
+    RolloutHolds,
+    /// A deleted entry outlives the change log, and a row of that log says what its eviction removes.
+    DeletedHistory;
 }
 
 impl Feature {

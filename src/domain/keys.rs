@@ -18,7 +18,7 @@
 //! | audit          | `1d` sequence                                         | Audit          |
 //! | schemas        | `1e` namespace `00` key                               | Schema         |
 //! | requesters     | `1f` actor                                            | Requester      |
-//! | forgotten      | `20` namespace `00` environment                       | Forgotten      |
+//! | deletions      | `20` namespace `00` environment                       | Deletions      |
 //! | ended rollouts | `21` namespace `00` environment key                   | Ended          |
 //! | policies       | `22` `01` namespace                                   | Policies       |
 //! | check names    | `22` `02` name                                        | (format only)  |
@@ -34,6 +34,8 @@
 //! | environments   | `2e`                                                  | Table          |
 //! | creators       | `2f` key of a binding or token                        | UserId         |
 //! | access history | `30` sequence                                         | EventRecord    |
+//! | deleted heads  | `31` namespace `00` environment key                   | Head           |
+//! | deletion queue | `32` namespace `00` environment position              | Queued         |
 //!
 //! An environment is its code. A custom environment's code is followed by its name and `00`.
 //!
@@ -47,7 +49,7 @@ use crate::names::{Address, Environment, Key, Namespace};
 use crate::store::{DOMAIN_FIRST, StoreError};
 
 const HEADS: u8 = 0x10;
-const VERSIONS: u8 = 0x11;
+pub(crate) const VERSIONS: u8 = 0x11;
 const CHANGES: u8 = 0x12;
 const NAMESPACES: u8 = 0x13;
 const REQUESTS: u8 = 0x14;
@@ -62,7 +64,7 @@ const SEALED: u8 = 0x1c;
 const AUDIT: u8 = 0x1d;
 pub(crate) const SCHEMAS: u8 = 0x1e;
 const REQUESTERS: u8 = 0x1f;
-const FORGOTTEN: u8 = 0x20;
+pub(crate) const DELETIONS: u8 = 0x20;
 const ENDED_ROLLOUTS: u8 = 0x21;
 const APPROVAL_POLICIES: u8 = 0x22;
 pub(crate) const BINDINGS: u8 = 0x23;
@@ -77,6 +79,8 @@ pub(crate) const MEMBERSHIP: u8 = 0x2d;
 pub(crate) const ENVIRONMENTS: u8 = 0x2e;
 const CREATORS: u8 = 0x2f;
 pub(crate) const ACCESS_HISTORY: u8 = 0x30;
+const DELETED_HEADS: u8 = 0x31;
+const DELETION_QUEUE: u8 = 0x32;
 
 const END: u8 = 0;
 
@@ -104,7 +108,9 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         AUDIT_INDEX => "audit index",
         SCHEMAS => "schemas",
         REQUESTERS => "requesters",
-        FORGOTTEN => "forgotten",
+        DELETIONS => "deletions",
+        DELETED_HEADS => "deleted heads",
+        DELETION_QUEUE => "deletion queue",
         ENDED_ROLLOUTS => "ended rollouts",
         APPROVAL_POLICIES => "approval policies",
         BINDINGS => "bindings",
@@ -159,11 +165,13 @@ fn after_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
 /// Returns the range of keys with the prefix `start`, resuming after the key `after` if set.
 fn page(start: Vec<u8>, after: Option<Vec<u8>>) -> (Vec<u8>, Vec<u8>) {
     let end = after_prefix(start.clone());
-    let resume = after.map(|mut after| {
-        after.push(END);
-        after
-    });
-    (resume.unwrap_or_default().max(start), end)
+    (after.map(successor).unwrap_or_default().max(start), end)
+}
+
+/// Returns the smallest key greater than `key`.
+pub(crate) fn successor(mut key: Vec<u8>) -> Vec<u8> {
+    key.push(END);
+    key
 }
 
 /// Returns the key range of an entire table.
@@ -188,7 +196,7 @@ pub(crate) fn head(address: &Address) -> Vec<u8> {
 pub(crate) fn is_read_by_writes(storage_key: &[u8]) -> bool {
     matches!(
         storage_key.first(),
-        Some(&(HEADS | META | NAMESPACES | REQUESTERS | FORGOTTEN | ENVIRONMENTS))
+        Some(&(HEADS | META | NAMESPACES | REQUESTERS | DELETIONS | ENVIRONMENTS))
     )
 }
 
@@ -219,19 +227,25 @@ pub(crate) fn custom_heads(namespace: &Namespace) -> (Vec<u8>, Vec<u8>) {
     page(join(HEADS, &[namespace.as_str().as_bytes(), &[END, Environment::CUSTOM_CODE]]), None)
 }
 
+/// Returns the range of a namespace's heads in all environments.
+pub(crate) fn heads_of(namespace: &Namespace) -> (Vec<u8>, Vec<u8>) {
+    page(join(HEADS, &[namespace.as_str().as_bytes(), &[END]]), None)
+}
+
 /// Returns the ranges of heads in a namespace and in its descendants.
 pub(crate) fn heads_within(root: &Namespace) -> [(Vec<u8>, Vec<u8>); 2] {
     [END, b'/'].map(|next| page(join(HEADS, &[root.as_str().as_bytes(), &[next]]), None))
 }
 
+/// Decodes the namespace and the environment that follow the table's prefix.
+fn scope(storage_key: &[u8]) -> Option<(Namespace, Environment)> {
+    let end = storage_key.iter().position(|byte| *byte == END)?;
+    let namespace = Namespace::parse(std::str::from_utf8(storage_key.get(1..end)?).ok()?).ok()?;
+    Some((namespace, split_environment(storage_key.get(end + 1..)?)?.0))
+}
+
 pub(crate) fn head_address(storage_key: &[u8]) -> Result<Address, StoreError> {
-    let parse_scope = || {
-        let end = storage_key.iter().position(|byte| *byte == END)?;
-        let namespace =
-            Namespace::parse(std::str::from_utf8(storage_key.get(1..end)?).ok()?).ok()?;
-        Some((namespace, split_environment(storage_key.get(end + 1..)?)?.0))
-    };
-    let (namespace, environment) = parse_scope().ok_or_else(|| corrupt("heads"))?;
+    let (namespace, environment) = scope(storage_key).ok_or_else(|| corrupt("heads"))?;
     Ok(Address { key: head_key(&namespace, storage_key)?, namespace, environment })
 }
 
@@ -340,10 +354,44 @@ pub(crate) fn expiring_actor(storage_key: &[u8]) -> Result<&[u8], StoreError> {
     rest.split(|byte| *byte == END).next().ok_or_else(|| corrupt("request expiry"))
 }
 
-/// Returns the key of the record that tracks the highest purged version in a namespace and
-/// environment.
-pub(crate) fn forgotten(namespace: &Namespace, environment: Environment) -> Vec<u8> {
-    join(FORGOTTEN, &[namespace.as_str().as_bytes(), &[END], &encoded(environment)])
+/// Returns the key of the record that tracks the deleted entries in a namespace and environment.
+pub(crate) fn deletions(Address { namespace, environment, .. }: &Address) -> Vec<u8> {
+    join(DELETIONS, &[namespace.as_str().as_bytes(), &[END], &encoded(*environment)])
+}
+
+/// Returns an address in the namespace and environment that a key in the deletions table is for.
+pub(crate) fn deletions_scope(storage_key: &[u8]) -> Result<Address, StoreError> {
+    let (namespace, environment) = scope(storage_key).ok_or_else(|| corrupt("deletions"))?;
+    Ok(namespace.any_key(environment))
+}
+
+pub(crate) fn deletion(Address { namespace, environment, .. }: &Address, position: u64) -> Vec<u8> {
+    let namespace = namespace.as_str().as_bytes();
+    join(DELETION_QUEUE, &[namespace, &[END], &encoded(*environment), &position.to_be_bytes()])
+}
+
+/// Extracts the position from a key in the deletion queue.
+pub(crate) fn deletion_position(storage_key: &[u8]) -> Result<u64, StoreError> {
+    let position = storage_key.last_chunk().map(|bytes| u64::from_be_bytes(*bytes));
+    position.ok_or_else(|| corrupt("deletion queue"))
+}
+
+pub(crate) fn deleted_head(address: &Address) -> Vec<u8> {
+    in_deleted_heads(&head(address))
+}
+
+/// Moves a key or a bound from the heads table to the table of deleted heads.
+pub(crate) fn in_deleted_heads(storage_key: &[u8]) -> Vec<u8> {
+    match storage_key.split_first() {
+        Some((&HEADS, rest)) => join(DELETED_HEADS, &[rest]),
+        // The end of the table.
+        _ => all(DELETED_HEADS).1,
+    }
+}
+
+/// Moves a key from the table of deleted heads to the heads table.
+pub(crate) fn in_heads(storage_key: &[u8]) -> Vec<u8> {
+    join(HEADS, &[storage_key.get(1..).unwrap_or_default()])
 }
 
 pub(crate) fn ended_rollouts(Address { namespace, key, environment }: &Address) -> Vec<u8> {
@@ -559,11 +607,11 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
     match key.first() {
         Some(
             &(HEADS | VERSIONS | CHANGES | NAMESPACES | REQUESTS | REQUEST_EXPIRY | TOKENS | ROLES
-            | BANS | DATA_KEYS | SEALED | AUDIT | SCHEMAS | REQUESTERS | FORGOTTEN
+            | BANS | DATA_KEYS | SEALED | AUDIT | SCHEMAS | REQUESTERS | DELETIONS
             | ENDED_ROLLOUTS | APPROVAL_POLICIES),
         ) => Ok(Owner::Store),
         Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
-        Some(&(BAN_EXPIRY | SUBJECT_TOKENS)) => Ok(Owner::Store),
+        Some(&(BAN_EXPIRY | SUBJECT_TOKENS | DELETED_HEADS | DELETION_QUEUE)) => Ok(Owner::Store),
         Some(&(AUDIT_INDEX | ENVIRONMENTS | CREATORS | ACCESS_HISTORY)) => Ok(Owner::Store),
         Some(&(NODES | MEMBERSHIP)) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),

@@ -23,6 +23,7 @@ mod basis;
 mod change_log;
 mod checked;
 pub mod command;
+mod deleted;
 pub mod details;
 mod diff;
 pub mod effects;
@@ -48,6 +49,7 @@ pub mod outcome;
 pub mod overlay;
 pub mod policy;
 pub mod query;
+mod recent;
 mod record;
 mod requests;
 pub mod restore;
@@ -80,6 +82,7 @@ pub use command::{
     Origin, PutSchema, RemoveNode, RemovedNode, RequestId, Reseal, Rollback, Schema, Set, Txn,
     TxnOp, UNREACHABLE_VERSION,
 };
+pub use deleted::{Discard, Purge, discard_that_frees, purges_that_free};
 pub use details::Details;
 pub use diff::diff;
 pub use entry::{Change, ChangeKind, Entry, ValueOrigin};
@@ -89,7 +92,7 @@ pub use event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};
 pub use feature::{Feature, LAST_AUTOMATIC_FORMAT};
 pub use layers::Layers;
 pub use membership::{IntendedMembership, UpdateMembership};
-pub use meta::Meta;
+pub use meta::{HistoryMeta, Meta};
 pub use names::{Address, Environment, InvalidArgument, Key, Namespace};
 pub use numbering::Numbering;
 pub use outcome::{Applied, Outcome, Rejection, TxnResult};

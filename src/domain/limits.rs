@@ -60,6 +60,13 @@ pub const HISTORY_LIMIT_MAX: u64 = 10_000;
 pub const CHANGE_LOG_ENTRIES_MAX: u64 = 100_000;
 /// The maximum total size of the version records referenced by the change log.
 pub const CHANGE_LOG_BYTES_MAX: u64 = 256 << 20;
+/// The maximum number of deleted entries that a namespace keeps in one environment, in addition to those
+/// in the change log.
+pub const DELETED_ENTRIES_MAX: u64 = 10_000;
+/// The maximum total size of those entries, including their old versions.
+pub const DELETED_BYTES_MAX: u64 = 32 << 20;
+/// The maximum size of the versions that one of those entries keeps.
+pub const DELETED_ENTRY_BYTES_MAX: usize = 8 << 20;
 /// The soft size limit for a page of changes. A revision is never split across pages.
 pub const CHANGES_PAGE_BYTES: usize = 8 << 20;
 

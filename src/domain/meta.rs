@@ -1,7 +1,11 @@
 //! State machine metadata.
 
+use prost::Message;
+
 use crate::backups::BackupMeta;
+use crate::deleted::Moment;
 use crate::limits;
+use crate::numbering::Gap;
 use crate::sealed::KeyRotation;
 
 /// Cluster-wide metadata, stored as a single record that is updated on every change.
@@ -74,6 +78,31 @@ pub struct Meta {
     pub restored_revision: u64,
     /// Whether the next command performs the [jump](crate::restore). Nodes serve no reads until then.
     pub is_restore_pending: bool,
+    /// The history that outlives the change log.
+    pub history: HistoryMeta,
+}
+
+/// Metadata for the history that outlives the change log. Empty before format 9.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HistoryMeta {
+    /// The total size of the deleted entries whose deletion has left the change log.
+    #[prost(uint64, tag = "1")]
+    pub deleted_bytes: u64,
+    /// The revision of the highest manual compaction. Earlier deletions are purged.
+    #[prost(uint64, tag = "2")]
+    pub(crate) purge_before: u64,
+    /// The storage key of the next scope to examine, while a purge is in progress.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub(crate) purge_cursor: Option<Vec<u8>>,
+    /// The end of the history that the earlier formats may have purged.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) evicted_before_upgrade: Option<Moment>,
+    /// The revisions that the latest restores jumped over.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) lost_revisions: Vec<Gap>,
+    /// Replaces [`limits::CHANGE_LOG_ENTRIES_MAX`] in tests.
+    #[prost(uint64, optional, tag = "6")]
+    pub change_log_entries_max: Option<u64>,
 }
 
 /// Audit log metadata.

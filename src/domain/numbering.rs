@@ -8,7 +8,7 @@ use prost::Message;
 pub struct Numbering(pub(crate) Vec<Gap>);
 
 /// The `length` unused numbers that follow version `after`. An entry lists its gaps in ascending order.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Gap {
     #[prost(uint64, tag = "1")]
     pub(crate) after: u64,

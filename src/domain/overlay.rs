@@ -50,6 +50,17 @@ impl<'a, R: Reader + ?Sized> Overlay<'a, R> {
         self.bytes
     }
 
+    /// Returns how much smaller the writes make the store, counting keys and values.
+    pub(crate) fn freed_bytes(&self) -> Result<u64, StoreError> {
+        let mut before = 0;
+        let mut after = 0;
+        for (key, new_value) in &self.writes {
+            before += self.base.get(key)?.map_or(0, |old_value| key.len() + old_value.len());
+            after += new_value.as_ref().map_or(0, |new_value| key.len() + new_value.len());
+        }
+        Ok(before.saturating_sub(after) as u64)
+    }
+
     /// Consumes the overlay and returns the writes, which must be committed atomically.
     pub fn into_writes(self) -> Writes {
         self.writes

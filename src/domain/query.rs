@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::command::{Node, RemovedNode};
+use crate::deleted::{Deletions, WithDeleted};
 use crate::entry::{Change, Entry};
 use crate::environments::{self, PerEnvironment};
 use crate::keys;
@@ -18,7 +19,7 @@ use crate::meta::Meta;
 use crate::names::{Address, Environment, Key, Namespace};
 use crate::numbering::Numbering;
 use crate::outcome::Rejection;
-use crate::record::{self, ChangeRecord, Forgotten, Head, NamespaceCount, Record, Version};
+use crate::record::{self, ChangeRecord, Head, NamespaceCount, Record, Version};
 use crate::sealed::Value;
 use crate::store::{self, Order, Reader, StoreError};
 
@@ -163,18 +164,33 @@ pub fn revision<R: Reader + ?Sized>(reader: &R) -> QueryResult<u64> {
     Ok(meta(reader)?.revision)
 }
 
+/// Returns the head of an entry that exists or was deleted, unless the entry was purged.
 pub(crate) fn head<R: Reader + ?Sized>(
     reader: &R,
     address: &Address,
 ) -> Result<Option<Head>, StoreError> {
-    reader.get(&keys::head(address))?.map(Head::from_bytes).transpose()
+    let mut bytes = reader.get(&keys::head(address))?;
+    // Writes find the scope's record in a cache, which saves most new entries a read.
+    if bytes.is_none() && Deletions::load(reader, address)?.entries > 0 {
+        bytes = reader.get(&keys::deleted_head(address))?;
+    }
+    bytes.map(Head::from_bytes).transpose()
+}
+
+/// Returns the head of an entry that exists.
+pub(crate) fn live_head<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+) -> Result<Option<Head>, StoreError> {
+    let head = reader.get(&keys::head(address))?.map(Head::from_bytes).transpose()?;
+    Ok(head.filter(|head| head.live))
 }
 
 /// Returns the latest version at `address`, including tombstones, or 0 if there has never been one.
 pub fn latest_version<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<u64> {
     match head(reader, address)? {
         Some(head) => Ok(head.latest_version),
-        None => Ok(forgotten_version(reader, address)?),
+        None => Ok(Deletions::load(reader, address)?.purged_version),
     }
 }
 
@@ -191,7 +207,7 @@ pub fn current_version<R: Reader + ?Sized>(
     reader: &R,
     address: &Address,
 ) -> Result<u64, StoreError> {
-    Ok(head(reader, address)?.map_or(0, |head| head.current_version()))
+    Ok(live_head(reader, address)?.map_or(0, |head| head.latest_version))
 }
 
 /// Returns whether the entry is a secret, or was a secret when it was deleted. Returns `false` for
@@ -236,16 +252,6 @@ pub fn own_secrecy<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryRe
     Ok(last_value.is_none_or(|entry| entry.is_secret() || entry.is_erased).then_some(true))
 }
 
-/// Returns the highest purged version in the address's namespace and environment. New entries start
-/// above this version.
-pub(crate) fn forgotten_version<R: Reader + ?Sized>(
-    reader: &R,
-    address: &Address,
-) -> Result<u64, StoreError> {
-    let bytes = reader.get(&keys::forgotten(&address.namespace, address.environment))?;
-    Ok(bytes.map(Forgotten::from_bytes).transpose()?.map_or(0, |forgotten| forgotten.version))
-}
-
 /// Returns a stored version, even if it is no longer visible in history.
 pub(crate) fn stored_version<R: Reader + ?Sized>(
     reader: &R,
@@ -272,12 +278,8 @@ pub(crate) fn referenced_version<R: Reader + ?Sized>(
 
 /// Returns the entry at `address`, if it exists.
 pub fn get<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<Option<Entry>> {
-    match head(reader, address)? {
-        Some(head) if head.live => {
-            Ok(Some(referenced_version(reader, address, head.latest_version)?))
-        }
-        Some(_) | None => Ok(None),
-    }
+    let Some(head) = live_head(reader, address)? else { return Ok(None) };
+    Ok(Some(referenced_version(reader, address, head.latest_version)?))
 }
 
 /// Returns a specific version of an entry, which may be a tombstone. Fails with `NotFound` if the
@@ -472,7 +474,7 @@ pub fn last_changes<R: Reader + ?Sized>(
     let mut revisions = PerEnvironment::new();
     for environment in environments::used_by(reader, namespace)? {
         let (from, to) = keys::head_range(namespace, environment, "", None);
-        reader.scan(&from, &to, Order::Ascending, &mut |storage_key, value| {
+        WithDeleted(reader).scan(&from, &to, Order::Ascending, &mut |storage_key, value| {
             let version = Head::from_bytes(Bytes::copy_from_slice(value))?.latest_version;
             let key = keys::head_key(namespace, storage_key)?;
             let address = Address { namespace: namespace.clone(), key, environment };
@@ -496,7 +498,7 @@ pub fn changed_keys<R: Reader + ?Sized>(
 ) -> QueryResult<Vec<Key>> {
     let (from, to) = keys::head_range(namespace, environment, prefix, None);
     let mut changed = Vec::new();
-    reader.scan(&from, &to, Order::Ascending, &mut |storage_key, value| {
+    WithDeleted(reader).scan(&from, &to, Order::Ascending, &mut |storage_key, value| {
         if *budget == 0 {
             return Ok(ControlFlow::Break(()));
         }

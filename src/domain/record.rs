@@ -14,7 +14,7 @@ use crate::command::{Ban, Node, RemovedNode};
 use crate::environments::{PerEnvironment, parse_names};
 use crate::event::AuditRecord;
 use crate::feature::Feature;
-use crate::meta::{AuditMeta, Meta};
+use crate::meta::{AuditMeta, HistoryMeta, Meta};
 use crate::names::{Address, Environment};
 use crate::numbering::{Gap, Numbering};
 use crate::sealed::{DataKey, KeyRotation};
@@ -113,12 +113,18 @@ pub(crate) struct Head {
     /// The latest versions that an undo wrote, oldest first, so that plans needn't search the history.
     #[prost(uint64, repeated, tag = "9")]
     pub(crate) undos: Vec<u64>,
+    /// Only set in the table of deleted heads. See [`crate::deleted`].
+    #[prost(uint64, optional, tag = "10")]
+    pub(crate) queue_position: Option<u64>,
 }
 
 impl Record for Head {
     const TABLE: &'static str = "heads";
 
     fn format(&self) -> u8 {
+        if self.queue_position.is_some() {
+            return Feature::DeletedHistory.format();
+        }
         if !self.undos.is_empty() {
             return Feature::ValueOrigins.format();
         }
@@ -158,15 +164,34 @@ pub(crate) struct ChangeRecord {
     pub(crate) version: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) bytes: u64,
+    /// Not set before format 9.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) eviction: Option<Eviction>,
+}
+
+/// What the eviction of a row must do. See [`crate::change_log`].
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Eviction {
+    #[prost(uint64, optional, tag = "1")]
+    pub(crate) displaced_version: Option<u64>,
+    /// See [`Head::had_secrets`].
+    #[prost(bool, tag = "2")]
+    pub(crate) had_secrets: bool,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_deletion: bool,
 }
 
 impl Record for ChangeRecord {
     const TABLE: &'static str = "changes";
+
+    fn format(&self) -> u8 {
+        if self.eviction.is_some() { Feature::DeletedHistory.format() } else { Self::FORMAT }
+    }
 }
 
 impl ChangeRecord {
     pub(crate) fn new(address: &Address, version: u64, bytes: u64) -> Self {
-        Self { address: Some(address.into()), version, bytes }
+        Self { address: Some(address.into()), version, bytes, eviction: None }
     }
 
     pub(crate) fn address(self) -> Result<Address, StoreError> {
@@ -244,18 +269,6 @@ pub(crate) struct Requester {
 impl Record for Requester {
     const TABLE: &'static str = "requesters";
     const FORMAT: u8 = Feature::RequestEviction.format();
-}
-
-/// The highest purged version in a namespace and environment. New entries start above this version.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Forgotten {
-    #[prost(uint64, tag = "1")]
-    pub(crate) version: u64,
-}
-
-impl Record for Forgotten {
-    const TABLE: &'static str = "forgotten";
-    const FORMAT: u8 = Feature::Purging.format();
 }
 
 impl Record for Node {
@@ -488,6 +501,9 @@ pub(crate) struct MetaRecord {
     approval_policies: u64,
     #[prost(message, optional, tag = "75")]
     key_rotation: Option<KeyRotation>,
+    /// Not set before format 9.
+    #[prost(message, optional, tag = "28")]
+    history: Option<HistoryMeta>,
 }
 
 impl Record for MetaRecord {
@@ -549,6 +565,7 @@ impl Meta {
             active_format: u8::try_from(record.active_format).map_err(corrupt::<MetaRecord>)?,
             restored_revision: record.restored_revision,
             is_restore_pending: record.is_restore_pending,
+            history: record.history.unwrap_or_default(),
         })
     }
 
@@ -586,6 +603,7 @@ impl Meta {
             active_format: self.active_format.into(),
             restored_revision: self.restored_revision,
             is_restore_pending: self.is_restore_pending,
+            history: (self.history != HistoryMeta::default()).then(|| self.history.clone()),
         }
         .to_bytes()
     }

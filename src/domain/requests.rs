@@ -298,7 +298,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
             }
             Outcome::Txn { succeeded: record.flag, results }
         }
-        Operation::Compact(_) => Outcome::Compacted,
+        Operation::Compact(_) | Operation::Discard(_) => Outcome::Compacted,
         Operation::AdvanceNotifications(_) | Operation::AdvanceAuditNotifications(_) => {
             Outcome::Done
         }
@@ -333,6 +333,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
         | Operation::Identity(_)
         | Operation::LiftBan(_)
         | Operation::Sweep
+        | Operation::LimitChangeLog(_)
         | Operation::ConfirmBackup(_)
         | Operation::StartKeyRotation(_)
         | Operation::AddDataKey(_)

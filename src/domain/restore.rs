@@ -7,7 +7,7 @@
 //! passes every number that an earlier restore has issued.
 //!
 //! The first command performs the jump, which gives all members the same time. The change log is
-//! kept, because compacting it would purge deleted entries and prevent reverts.
+//! kept, so that watches can continue from the backup.
 
 use std::ops::ControlFlow;
 
@@ -18,6 +18,7 @@ use crate::feature::Feature;
 use crate::keys;
 use crate::membership::IntendedMembership;
 use crate::meta::Meta;
+use crate::numbering::Gap;
 use crate::record::{Record as _, check_format};
 use crate::store::{Order, Reader, StoreError};
 
@@ -25,6 +26,8 @@ use crate::store::{Order, Reader, StoreError};
 const LOWEST_JUMP: u64 = 1_000_000_000_000_000;
 /// A clock past this time, in 2223, is wrong. Numbers must stay below 2^53 for JavaScript.
 const LATEST_TIME_MS: u64 = 8_000_000_000_000;
+/// The number of jumps that the metadata remembers. Changing it would need a new format.
+const JUMPS_KEPT: usize = 16;
 
 impl Meta {
     /// Returns the revision that the latest restore jumped to, or 0. Earlier releases didn't jump.
@@ -48,6 +51,7 @@ impl Meta {
     }
 
     pub(crate) fn jump(&mut self, time_ms: u64) {
+        let backup_revision = self.revision;
         let highest = self.revision.max(self.schemas_version).max(LOWEST_JUMP);
         self.revision = if time_ms < LATEST_TIME_MS && time_ms * 1_000 > highest {
             time_ms * 1_000
@@ -57,6 +61,20 @@ impl Meta {
         };
         (self.restored_revision, self.schemas_version) = (self.revision, self.revision);
         self.is_restore_pending = false;
+        if self.supports(Feature::DeletedHistory) {
+            let lost = &mut self.history.lost_revisions;
+            if lost.len() == JUMPS_KEPT {
+                lost.remove(0);
+            }
+            lost.push(Gap { after: backup_revision, length: self.revision - backup_revision - 1 });
+        }
+    }
+
+    /// Returns whether one of the latest restores jumped over `revision`. Unlike [`may_be_lost`], this
+    /// doesn't need the change log, but it doesn't know about the restores before format 9.
+    pub fn has_jumped_over(&self, revision: u64) -> bool {
+        let contains = |gap: &Gap| (gap.after + 1..=gap.after + gap.length).contains(&revision);
+        self.history.lost_revisions.iter().any(contains)
     }
 }
 

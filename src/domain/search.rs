@@ -1,27 +1,26 @@
-//! Searches entries and recent changes across all namespaces that the caller can read. There is no
+//! Searches entries across all namespaces that the caller can read. There is no
 //! index, so each call scans a bounded portion of the state.
 
-use std::collections::BinaryHeap;
 use std::ops::ControlFlow::{Break, Continue};
 
 use bytes::Bytes;
 
 use crate::access::{Action, Permissions};
+use crate::deleted::WithDeleted;
 use crate::entry::Entry;
 use crate::keys;
 use crate::names::{Address, Environment, Key, Namespace};
 use crate::query::{self, NamespaceSummary, Page, QueryResult, referenced_version};
-use crate::record::{ChangeRecord, Head, NamespaceCount, Record, Version};
-use crate::store::{self, Order, Reader};
+use crate::record::{Head, NamespaceCount, Record};
+use crate::store::{self, Order, Reader, Visit};
 
 /// The maximum number of records and bytes scanned per call.
-const RECORDS_MAX: usize = 50_000;
-const READ_BYTES_MAX: usize = 64 << 20;
+pub(crate) const RECORDS_MAX: usize = 50_000;
+pub(crate) const READ_BYTES_MAX: usize = 64 << 20;
 /// The soft limit on the size of a result.
 const RESULT_BYTES_MAX: usize = 8 << 20;
-/// If the caller's namespaces have fewer entries than this, recent changes are found from the
-/// entries instead of the change log.
-const SCOPED_ENTRIES_MAX: usize = 5_000;
+
+pub use crate::recent::{Recent, recent};
 
 type KeyRange = (Vec<u8>, Vec<u8>);
 
@@ -56,7 +55,7 @@ pub struct SearchResults {
 
 /// Returns the sorted ranges of heads in the caller's namespaces, or `None` if the caller isn't
 /// restricted to namespaces.
-fn readable_heads(permissions: &Permissions) -> Option<Vec<KeyRange>> {
+pub(crate) fn readable_heads(permissions: &Permissions) -> Option<Vec<KeyRange>> {
     let mut ranges: Vec<_> =
         permissions.readable_roots()?.iter().flat_map(keys::heads_within).collect();
     ranges.sort();
@@ -92,8 +91,15 @@ pub fn entries_in<R: Reader + ?Sized>(
         let (start, _) = readable.get(readable.partition_point(|(_, end)| *end <= from))?;
         Some(from.max(start.clone()))
     };
+    let scan = |from: &[u8], visit: Visit<'_>| {
+        if search.deleted {
+            WithDeleted(reader).scan(from, &to, Order::Ascending, visit)
+        } else {
+            reader.scan(from, &to, Order::Ascending, visit)
+        }
+    };
     while let Some(from) = resume.take().and_then(next_readable).filter(|from| *from < to) {
-        reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
+        scan(&from, &mut |key, value| {
             records += 1;
             results.more = records > RECORDS_MAX || read_bytes > READ_BYTES_MAX;
             if results.more {
@@ -174,7 +180,7 @@ pub fn latest_versions<R: Reader + ?Sized>(
     mut visit: impl FnMut(Entry),
 ) -> QueryResult<()> {
     let (from, to) = keys::all_heads("", None);
-    Ok(reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
+    Ok(WithDeleted(reader).scan(&from, &to, Order::Ascending, &mut |key, value| {
         let address = keys::head_address(key)?;
         if is_wanted(&address) {
             let head = Head::from_bytes(Bytes::copy_from_slice(value))?;
@@ -191,94 +197,6 @@ pub fn keys_with_history<R: Reader + ?Sized>(
     environment: Environment,
 ) -> QueryResult<Vec<Key>> {
     let range = keys::head_range(namespace, environment, "", None);
-    Ok(store::first(reader, range, usize::MAX, |key, _| keys::head_key(namespace, key))?)
-}
-
-/// Summarizes the most recent revisions. Returns each revision's last change and the number of
-/// other changes in that revision.
-pub fn recent<R: Reader + ?Sized>(
-    reader: &R,
-    permissions: &Permissions,
-    limit: usize,
-) -> QueryResult<Vec<(Entry, usize)>> {
-    let (mut revisions, mut records) = (Vec::<(Entry, usize)>::new(), 0);
-    let reads_all = permissions.allow_everywhere(Action::Read);
-    let range_of = |revision| (keys::change(revision, 0), keys::change(revision + 1, 0));
-    let mut ranges = match scoped_revisions(reader, permissions, limit)? {
-        Some(newest_first) => newest_first.into_iter().rev().map(range_of).collect(),
-        None => vec![(keys::change(0, 0), keys::changes_end())],
-    };
-    while let Some((start, end)) = ranges.pop().filter(|_| records < RECORDS_MAX) {
-        reader.scan(&start, &end, Order::Descending, &mut |key, value| {
-            let record = ChangeRecord::from_bytes(Bytes::copy_from_slice(value))?;
-            let (revision, version) = (keys::change_revision(key)?, record.version);
-            let (address, is_full) = (record.address()?, revisions.len() >= limit);
-            match revisions.last_mut() {
-                _ if !permissions.allow(Action::Read, &address.namespace, address.environment) => {}
-                // For an applied proposal, show a changed entry rather than the proposal's
-                // tombstone.
-                Some((last, 0))
-                    if last.revision == revision
-                        && last.address.namespace.proposal_target().as_ref()
-                            == Some(&address.namespace) =>
-                {
-                    *last = referenced_version(reader, &address, version)?;
-                }
-                // The changes of a revision are numbered, so the rest need not be read.
-                Some((last, others)) if last.revision == revision && reads_all => {
-                    *others += keys::change_sequence(key)? as usize + 1;
-                    ranges.push((start.clone(), keys::change(revision, 0)));
-                    return Ok(Break(()));
-                }
-                Some((last, others)) if last.revision == revision => *others += 1,
-                _ if is_full => return Ok(Break(())),
-                _ => revisions.push((referenced_version(reader, &address, version)?, 0)),
-            }
-            records += 1;
-            Ok(if records < RECORDS_MAX { Continue(()) } else { Break(()) })
-        })?;
-    }
-    Ok(revisions)
-}
-
-/// Returns the latest revisions that the caller can read, newest first, without reading the changes
-/// of other namespaces. Returns `None` if the caller's namespaces are too large for that.
-fn scoped_revisions<R: Reader + ?Sized>(
-    reader: &R,
-    permissions: &Permissions,
-    limit: usize,
-) -> QueryResult<Option<Vec<u64>>> {
-    let Some(ranges) = readable_heads(permissions) else { return Ok(None) };
-    let mut unread = Vec::new();
-    for range in ranges {
-        let room = SCOPED_ENTRIES_MAX - unread.len();
-        unread.extend(store::first(reader, range, room, |key, value| {
-            Ok((keys::head_address(key)?, Head::from_bytes(value)?.latest_version))
-        })?);
-        if unread.len() == SCOPED_ENTRIES_MAX {
-            return Ok(None);
-        }
-    }
-    unread.retain(|(at, _)| permissions.allow(Action::Read, &at.namespace, at.environment));
-
-    // Merge the histories of the entries.
-    let (mut versions, mut revisions, mut read_bytes) = (BinaryHeap::new(), Vec::new(), 0);
-    for _ in 0..RECORDS_MAX {
-        while let Some((address, version)) = unread.pop() {
-            let Some(bytes) = reader.get(&keys::version(&address, version))? else { continue };
-            read_bytes += bytes.len();
-            if read_bytes > READ_BYTES_MAX {
-                return Ok(None);
-            }
-            versions.push((Version::from_bytes(bytes)?.revision, version, address));
-        }
-        let next = versions.pop().filter(|_| revisions.len() < limit);
-        let Some((revision, version, address)) = next else { break };
-        if revisions.last() != Some(&revision) {
-            revisions.push(revision);
-        }
-        let previous = crate::query::numbering(reader, &address)?.before(version, 1);
-        unread.extend((previous > 0).then_some((address, previous)));
-    }
-    Ok(Some(revisions))
+    let read = |key: &[u8], _| keys::head_key(namespace, key);
+    Ok(store::first(&WithDeleted(reader), range, usize::MAX, read)?)
 }

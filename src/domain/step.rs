@@ -96,6 +96,12 @@ impl Namespace {
     pub fn proposal_target(&self) -> Option<Self> {
         Self::parse(self.as_str().strip_suffix(PROPOSALS_SUFFIX)?).ok()
     }
+
+    /// Returns the namespace that users know these entries by. Proposals belong to their target.
+    #[must_use]
+    pub fn owner(&self) -> Self {
+        self.proposal_target().unwrap_or_else(|| self.clone())
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::meta::Meta;
 use crate::outcome::Outcome;
 use crate::overlay::Overlay;
 use crate::store::{Reader, StoreError};
-use crate::{audit, limits, requests};
+use crate::{audit, deleted, limits, requests};
 
 /// The approximate number of records per table that one sweep processes.
 const RECORDS: usize = 1024;
@@ -17,6 +17,11 @@ pub fn has_audit_backlog(meta: &Meta) -> bool {
     let audit = &meta.audit;
     let is_too_large = audit.bytes > audit.max_bytes && audit.start + 1 < audit.next;
     is_too_large || audit::index::next_block(audit).is_some()
+}
+
+/// Returns whether some deleted entries are waiting to be purged.
+pub fn has_purge_backlog(meta: &Meta) -> bool {
+    meta.history.purge_cursor.is_some() || meta.change_log_start < meta.history.purge_before
 }
 
 /// Returns whether any stored idempotency key may have expired before `time_ms`.
@@ -33,5 +38,6 @@ pub(crate) fn run<R: Reader + ?Sized>(
         requests::evict_expired(store, meta)?;
     }
     audit::maintain(store, meta, RECORDS as u64)?;
+    deleted::continue_purge(store, meta)?;
     Ok(Outcome::Done)
 }

@@ -4,6 +4,7 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use bytes::Bytes;
 
+use crate::deleted::WithDeleted;
 use crate::entry::Entry;
 use crate::environments::PerEnvironment;
 use crate::layers::Layers;
@@ -149,7 +150,7 @@ pub fn last_changes<R: Reader + ?Sized>(
 ) -> QueryResult<PerEnvironment> {
     let mut revisions = PerEnvironment::new();
     let (from, to) = keys::all_heads(&format!("{parent}/"), None);
-    reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
+    WithDeleted(reader).scan(&from, &to, Order::Ascending, &mut |key, value| {
         let address = keys::head_address(key)?;
         if tenant(parent, &address.namespace).is_some() {
             let version = Head::from_bytes(Bytes::copy_from_slice(value))?.latest_version;

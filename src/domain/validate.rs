@@ -39,7 +39,9 @@ impl Command {
             }
             Operation::Compact(_)
             | Operation::AdvanceNotifications(_)
-            | Operation::AdvanceAuditNotifications(_) => 0,
+            | Operation::AdvanceAuditNotifications(_)
+            | Operation::LimitChangeLog(_) => 0,
+            Operation::Discard(discard) => wire::Discard::from(discard).encoded_len(),
             Operation::SetPolicy(set) => prost::Message::encoded_len(&PolicyMessage::from(set)),
             Operation::Erase(erase) => wire::Erase::from(erase).encoded_len(),
             Operation::AddEnvironment(name) | Operation::RemoveEnvironment(name) => {
@@ -102,7 +104,9 @@ impl Command {
             Operation::Txn(txn) => validate_txn(txn),
             Operation::Compact(_)
             | Operation::AdvanceNotifications(_)
-            | Operation::AdvanceAuditNotifications(_) => Ok(()),
+            | Operation::AdvanceAuditNotifications(_)
+            | Operation::Discard(_)
+            | Operation::LimitChangeLog(_) => Ok(()),
             Operation::Erase(erase) => erase.validate(),
             Operation::AddEnvironment(name) | Operation::RemoveEnvironment(name) => {
                 crate::environments::validate(*name)

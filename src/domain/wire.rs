@@ -30,7 +30,7 @@ mod result;
 mod schema;
 mod security;
 
-pub(crate) use entry::{Erase, Set, Version};
+pub(crate) use entry::{Discard, Erase, Set, Version};
 pub(crate) use identity::{Binding, Identity};
 pub(crate) use result::Applied;
 pub(crate) use schema::*;
@@ -98,6 +98,9 @@ impl command::Command {
             }
             Operation::ConfirmBackup(_) => Feature::BackupCopies.format(),
             Operation::StartKeyRotation(_) => Feature::KeyRotation.format(),
+            Operation::Discard(_) | Operation::LimitChangeLog(_) => {
+                Feature::DeletedHistory.format()
+            }
             Operation::Sweep => Feature::AuditIndex.format(),
             Operation::UpdateMembership(update) => update.format(),
             Operation::Delete(_)
@@ -449,7 +452,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96, 97, 98, 99, 100"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96, 97, 98, 99, 100, 101, 102"
     )]
     kind: Option<CommandKind>,
 }
@@ -530,6 +533,10 @@ pub(crate) enum CommandKind {
     RemoveEnvironment(String),
     #[prost(string, tag = "100")]
     ForgetCheck(String),
+    #[prost(message, tag = "101")]
+    Discard(Discard),
+    #[prost(uint64, tag = "102")]
+    LimitChangeLog(u64),
 }
 
 impl From<&command::Command> for Command {
@@ -566,6 +573,8 @@ impl From<&Operation> for CommandKind {
             Operation::RemoveEnvironment(name) => Self::RemoveEnvironment(name.to_string()),
             Operation::ForgetCheck(name) => Self::ForgetCheck(name.clone()),
             Operation::Compact(compact) => Self::Compact(*compact),
+            Operation::Discard(discard) => Self::Discard(discard.into()),
+            Operation::LimitChangeLog(entries) => Self::LimitChangeLog(*entries),
             Operation::AdvanceAuditNotifications(next) => Self::AdvanceAuditNotifications(*next),
             Operation::AdvanceNotifications(revision) => Self::AdvanceNotifications(*revision),
             Operation::ConfirmBackup(confirm) => Self::ConfirmBackup(confirm.clone()),
@@ -665,6 +674,8 @@ impl TryFrom<CommandKind> for Operation {
             CommandKind::Ban(order) => Self::Ban(order),
             CommandKind::LiftBan(address) => Self::LiftBan(address),
             CommandKind::Sweep(()) => Self::Sweep,
+            CommandKind::Discard(discard) => Self::Discard(discard.try_into()?),
+            CommandKind::LimitChangeLog(entries) => Self::LimitChangeLog(entries),
             CommandKind::UpdateMembership(update) => Self::UpdateMembership(update),
             CommandKind::StartKeyRotation(rotation) => Self::StartKeyRotation(rotation),
             CommandKind::AddDataKey(key) => Self::AddDataKey(key),

@@ -11,6 +11,7 @@ use crate::approvals::guard::Guard;
 use crate::basis::Basis;
 use crate::change_log;
 use crate::command::{CheckedSchema, Command, Delete, Rollback, Set, TxnOp};
+use crate::deleted::{self, Deletions};
 use crate::details::Details;
 use crate::effects;
 use crate::entry::{Change, Entry, ValueOrigin};
@@ -143,8 +144,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     }
 
     pub(crate) fn delete(&mut self, delete: &Delete) -> QueryResult<Arc<Entry>> {
-        let head = query::head(&*self.store, &delete.address)?.filter(|head| head.live);
-        let head = head.ok_or(Rejection::NotFound)?;
+        let head = query::live_head(&*self.store, &delete.address)?.ok_or(Rejection::NotFound)?;
         Rejection::check_version(head.current_version(), delete.expected_version)?;
         let content = Content { comment: delete.comment.clone(), ..Content::default() };
         self.write(&delete.address, Some(head), content)
@@ -230,7 +230,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         let latest = match head {
             Some(head) => head.latest_version,
             None if self.meta.supports(Feature::Purging) => {
-                query::forgotten_version(&*self.store, address)?
+                Deletions::load(&*self.store, address)?.purged_version
             }
             None => 0,
         };
@@ -257,6 +257,9 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             review: review.as_deref(),
         };
         let rollout = self.lifecycles.of(self.store, &write)?.map(Box::new);
+        if let Some(position) = head.as_ref().and_then(|head| head.queue_position) {
+            deleted::revive(self.store, &mut self.meta, address, position)?;
+        }
         let oldest_version = match &head {
             Some(head) => head.oldest_version,
             None if version > 1 => version,
@@ -303,9 +306,8 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             origin: self.origin,
             attachment: content.attachment,
         });
-        let head = self.store_entry(&entry, oldest_version, had_secrets, gaps, undos)?;
+        self.store_entry(&entry, oldest_version, had_secrets, gaps, undos)?;
         self.update_counts(address, was_live, !entry.deleted())?;
-        change_log::trim_history(self.store, &self.meta, address, &head)?;
         self.changes.push(Change::of(Arc::clone(&entry)));
         Ok(entry)
     }
@@ -329,7 +331,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         had_secrets: bool,
         gaps: Vec<Gap>,
         undos: Vec<u64>,
-    ) -> Result<Head, StoreError> {
+    ) -> Result<(), StoreError> {
         let secret = entry.value.as_ref().and_then(Value::sealed);
         if let Some(sealed) = secret {
             key_ring::link(self.store, &entry.address, sealed);
@@ -344,14 +346,15 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             had_secrets: had_secrets || secret.is_some(),
             gaps,
             undos,
+            queue_position: None,
         };
         let record = Version::of(entry).to_bytes();
         // The limit on operations per transaction is far below `u32::MAX`.
         let sequence = u32::try_from(self.changes.len()).unwrap_or(u32::MAX);
-        change_log::append(self.store, &mut self.meta, entry, sequence, record.len())?;
+        change_log::append(self.store, &mut self.meta, entry, &head, sequence, record.len())?;
         self.store.put(keys::version(&entry.address, entry.version), record);
         self.store.put(keys::head(&entry.address), head.to_bytes());
-        Ok(head)
+        Ok(())
     }
 
     /// Updates the entry counters after a create or delete. Empty namespaces are removed from the

@@ -98,6 +98,8 @@ pub struct Tuning {
     /// How long every member must run this release before the upgrade is due for finalization, or
     /// `None` to wait for an operator.
     pub auto_finalize_after: Option<Duration>,
+    /// Lowers the cluster's limit on the number of changes in the change log. Only for tests.
+    pub change_log_entries_max: Option<u64>,
 }
 
 impl Tuning {
@@ -144,6 +146,7 @@ impl Default for Tuning {
             snapshot_chunk_bytes: 512 << 10,
             comparison_interval: Duration::from_secs(600),
             auto_finalize_after: None,
+            change_log_entries_max: None,
         }
     }
 }

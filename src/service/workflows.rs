@@ -142,21 +142,42 @@ impl State {
         }
         ended.insert(address, revision);
         // Until the scan is merged, these records also hide the older versions that it found.
-        if self.is_loaded && ended.len() > 2 * ENDED_MIN {
-            let mut revisions: Vec<u64> = ended.values().copied().collect();
-            let (_, oldest, _) = revisions.select_nth_unstable_by_key(ENDED_MIN, |at| Reverse(*at));
-            for (address, _) in ended.extract_if(.., |_, revision| revision <= oldest) {
-                let addresses = by_key.entry(address.key.clone()).or_default();
-                addresses.remove(&address);
-                if addresses.is_empty() {
-                    by_key.remove(&address.key);
-                }
-            }
+        if self.is_loaded {
+            self.tables[kind as usize].trim();
         }
     }
 }
 
 impl Table {
+    /// Forgets some ended workflows if there are too many. The namespaces that have the most lose their
+    /// oldest ones, so that a busy team doesn't empty the others' lists.
+    fn trim(&mut self) {
+        if self.ended.len() <= 2 * ENDED_MIN {
+            return;
+        }
+        let mut newest_first = Vec::from_iter(self.ended.iter());
+        newest_first.sort_by_key(|(_, revision)| Reverse(**revision));
+        let mut counts = BTreeMap::<&Namespace, usize>::new();
+        let mut ranked = Vec::new();
+        for (address, _) in newest_first {
+            let rank = counts.entry(&address.namespace).or_default();
+            ranked.push((*rank, address));
+            *rank += 1;
+        }
+        // The sort is stable, so the newer of two workflows with the same rank comes first.
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let forgotten =
+            Vec::from_iter(ranked.drain(ENDED_MIN..).map(|(_, address)| address.clone()));
+        for address in forgotten {
+            self.ended.remove(&address);
+            let addresses = self.by_key.entry(address.key.clone()).or_default();
+            addresses.remove(&address);
+            if addresses.is_empty() {
+                self.by_key.remove(&address.key);
+            }
+        }
+    }
+
     /// Returns up to `limit` positions after `after` for which `is_wanted` returns true.
     fn page(
         &self,
@@ -213,6 +234,7 @@ impl Workflows {
         if state.generation == generation {
             updates.into_iter().for_each(|update| state.record(update));
             state.is_loaded = true;
+            state.tables.iter_mut().for_each(Table::trim);
         }
         Ok(())
     }

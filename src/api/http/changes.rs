@@ -82,7 +82,7 @@ parameters! {
 
 /// Get a proposal
 ///
-/// A closed proposal remains available until its last revision is compacted from the change log.
+/// A closed proposal remains available until it is purged, like a deleted entry.
 #[utoipa::path(
     get, path = "/api/v1/changes/{ns}/{id}", tag = "changes", operation_id = "getChange",
     params(ChangePath, GetParameters),

@@ -167,7 +167,7 @@ pub(super) async fn list(call: Call<ListParameters>) -> HandlerResult {
 
 /// Get a rollout
 ///
-/// An ended rollout remains available until its last revision is compacted from the change log.
+/// An ended rollout remains available until it is purged, like a deleted entry.
 #[utoipa::path(
     get, path = "/api/v1/rollouts/{ns}/{key}", tag = "rollouts", operation_id = "getRollout",
     params(KeyPath, GetParameters),

@@ -129,20 +129,22 @@ fn stats(cluster: &ClusterHealth, clients: &ClientProblems) -> Markup {
 
 async fn recent_changes(call: &ConsoleCall) -> Result<Markup> {
     let limit = if call.query.has("more") { REVISIONS_EXPANDED } else { REVISIONS };
-    let recent = call.service.recent(&call.context(), limit + 1).await?;
+    let found = call.service.recent_changes(&call.context(), limit + 1).await?;
+    let recent = found.revisions;
     let mut rows = Vec::new();
     for (entry, others) in recent.iter().take(limit) {
         rows.push(row(call, entry, *others).await?);
     }
     let has_more = limit == REVISIONS && recent.len() > limit;
     Ok(html! {
-        @if rows.is_empty() {
+        @if rows.is_empty() && !found.is_incomplete {
             (empty_state("No recent changes", &html! {
                 p { "Changes to the entries that you can read appear here. Create an entry, or import a file with " code { "llm-config import" } "." }
                 (sample_data::offer(call))
             }, "get-started/quickstart"))
         } @else {
-            (table("Recent changes", COLUMNS, rows))
+            @if !rows.is_empty() { (table("Recent changes", COLUMNS, rows)) }
+            @if found.is_incomplete { p.hint { "Only the cluster's latest changes were searched. For older ones, open a namespace's history." } }
             (next_page("More changes", has_more.then(|| link(&[""], &[("more", "1")]))))
         }
     })

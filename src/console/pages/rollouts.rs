@@ -64,7 +64,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let main = html! {
         @match (&status, id) {
             (None, None) => p.card { "No rollouts for this entry." },
-            (None, Some(id)) => p.card { "Rollout " (id) " was not found. Ended rollouts are removed when the change log is compacted." },
+            (None, Some(id)) => p.card { "Rollout " (id) " was not found. Old rollouts are purged like other deleted entries." },
             (Some(status), _) => {
                 (summary(status))
                 (rollout_actions::form(&call, status).await)

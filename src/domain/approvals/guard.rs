@@ -147,7 +147,7 @@ impl<'c> Guard<'c> {
             let replaces_secret = meta.supports(Feature::Effects)
                 && value.is_some_and(Value::is_secret)
                 && address.namespace.proposal_target().is_none()
-                && query::head(reader, address)?.is_some_and(|head| head.secret);
+                && query::live_head(reader, address)?.is_some_and(|head| head.secret);
             let is_exempt = if replaces_secret {
                 let is_implicit = command.basis().is_some_and(|basis| basis.has_implicit_secret);
                 let need = Need::at(Action::Write, &address.in_environment(environment));

@@ -3,8 +3,9 @@
 use crate::access::{Action, Credential};
 use crate::basis::Basis;
 use crate::command::{
-    AuditRetention, Command, Compare, DeleteSchema, Operation, Origin, PutSchema,
+    AuditRetention, Command, Compact, Compare, DeleteSchema, Operation, Origin, PutSchema,
 };
+use crate::deleted::Discard;
 use crate::entry::Change;
 use crate::event::{AuditEvent, AuditKind, AuditTarget, REVOKED_TOKEN};
 use crate::feature::Feature;
@@ -124,8 +125,8 @@ fn audit_event(
         Operation::AdvanceNotifications(_)
         | Operation::AdvanceAuditNotifications(_)
         | Operation::ConfirmBackup(_) => return None,
-        Operation::Compact(compact) => {
-            (AuditKind::AdminCompact, format!("changes before revision {}", compact.revision))
+        Operation::Compact(Compact { revision }) | Operation::Discard(Discard { revision, .. }) => {
+            (AuditKind::AdminCompact, format!("changes before revision {revision}"))
         }
         Operation::Bootstrap(token) => (AuditKind::AuthBootstrap, format!("token {}", token.id)),
         Operation::CreateToken(token) => {
@@ -169,6 +170,7 @@ fn audit_event(
         | Operation::AddNode(_)
         | Operation::RemoveNode(_)
         | Operation::Sweep
+        | Operation::LimitChangeLog(_)
         | Operation::StartKeyRotation(_)
         | Operation::AddDataKey(_)
         | Operation::RewrapDataKeys(_)
@@ -177,7 +179,12 @@ fn audit_event(
         | Operation::Record(_)
         | Operation::Upgrade(_) => return None,
     };
+    let purged;
     let comment = match &command.operation {
+        Operation::Discard(discard) => {
+            purged = discard.audit_comment();
+            &purged
+        }
         Operation::Set(set) => set.comment.as_str(),
         Operation::Delete(delete) => &delete.comment,
         Operation::Rollback(rollback) => &rollback.comment,

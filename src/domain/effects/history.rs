@@ -3,7 +3,10 @@
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use crate::change_log;
+use crate::deleted::{Deletions, Moment};
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::limits;
 use crate::names::{Address, Environment, Key, Namespace};
 use crate::outcome::Rejection;
@@ -25,9 +28,13 @@ impl Point {
 
     /// Returns whether `entry` had been written at this point.
     pub fn includes(self, entry: &Entry) -> bool {
+        self.includes_moment(Moment::of(entry))
+    }
+
+    fn includes_moment(self, moment: Moment) -> bool {
         match self {
-            Self::Revision(revision) => entry.revision <= revision,
-            Self::Time(time_ms) => entry.updated_at_ms <= time_ms,
+            Self::Revision(revision) => moment.revision <= revision,
+            Self::Time(time_ms) => moment.time_ms <= time_ms,
         }
     }
 }
@@ -91,16 +98,51 @@ pub fn has_purged_since<R: Reader + ?Sized>(
     environment: Environment,
     point: Point,
 ) -> QueryResult<bool> {
-    // An entry is purged when its deletion leaves the change log.
-    let oldest = query::meta(reader)?.oldest_revision;
-    let is_logged = match point {
-        Point::Revision(revision) => revision.saturating_add(1) >= oldest,
-        Point::Time(_) => (query::changes(reader, oldest, 1)?.iter())
-            .any(|first| first.changes.iter().any(|change| point.includes(&change.entry))),
-    };
-    for address in namespace.any_key(environment).lookup_order().filter(|_| !is_logged) {
-        if query::forgotten_version(reader, &address)? > 0 {
+    for scope in namespace.any_key(environment).lookup_order() {
+        if is_purged_after(reader, &scope, point)? {
             return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether an entry in the namespace and environment of `scope` was deleted after `point`, and
+/// then purged.
+pub(super) fn is_purged_after<R: Reader + ?Sized>(
+    reader: &R,
+    scope: &Address,
+    point: Point,
+) -> QueryResult<bool> {
+    let deletions = Deletions::load(reader, scope)?;
+    if deletions.purged_version == 0 {
+        return Ok(false);
+    }
+    let mut last_purged = deletions.last_purged;
+    // The earlier formats didn't record when the entry was deleted, only that it left the change log.
+    if last_purged.is_none() {
+        let meta = query::meta(reader)?;
+        last_purged = if meta.supports(Feature::DeletedHistory) {
+            meta.history.evicted_before_upgrade
+        } else {
+            Some(change_log::last_evicted(reader, &meta)?)
+        };
+    }
+    Ok(last_purged.is_some_and(|moment| !point.includes_moment(moment)))
+}
+
+/// Returns whether the stable value that `address` served at `point` may have been purged.
+pub fn may_be_purged<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    point: Point,
+) -> QueryResult<bool> {
+    for source in address.lookup_order() {
+        match version_at(reader, &source, point) {
+            Ok(Some(entry)) if entry.deleted() => {}
+            Ok(None) if is_purged_after(reader, &source, point)? => return Ok(true),
+            Ok(None) => {}
+            Ok(Some(_)) | Err(QueryError::Rejected(_)) => return Ok(false),
+            Err(error) => return Err(error),
         }
     }
     Ok(false)
@@ -113,13 +155,19 @@ pub fn keys<R: Reader + ?Sized>(
     environment: Environment,
     prefix: &str,
 ) -> QueryResult<BTreeSet<Key>> {
-    let (mut found, max) = (BTreeSet::new(), limits::RESOLVE_ENTRIES_MAX);
+    let mut found = BTreeSet::new();
+    let mut deleted = Vec::new();
+    let max = limits::RESOLVE_ENTRIES_MAX;
+    let read = |key: &[u8], _| crate::keys::head_key(namespace, key);
     for environment in environment.lookup_order() {
-        let range = crate::keys::head_range(namespace, environment, prefix, None);
-        let read = |key: &[u8], _| crate::keys::head_key(namespace, key);
-        found.extend(store::first(reader, range, max, read)?);
+        let (from, to) = crate::keys::head_range(namespace, environment, prefix, None);
+        let range = (crate::keys::in_deleted_heads(&from), crate::keys::in_deleted_heads(&to));
+        // These have a limit of their own, and must not make a large namespace too large.
+        deleted.extend(store::first(reader, range, max, read)?);
+        found.extend(store::first(reader, (from, to), max, read)?);
         Rejection::check_capacity("number of compared keys", found.len() as u64, max as u64)?;
     }
+    found.extend(deleted);
     Ok(found)
 }
 

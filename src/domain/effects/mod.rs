@@ -6,6 +6,7 @@
 //! reading values, through [`reaches`] and [`rollouts_over`].
 
 mod history;
+mod revision;
 mod withdrawals;
 
 use std::cell::{Cell, RefCell};
@@ -25,8 +26,11 @@ use crate::query::{self, QueryError, QueryResult};
 use crate::rollouts::{Lifecycle, rollout, subject};
 use crate::store::Reader;
 
-pub use history::{Point, RevisionWalk, has_purged_since, keys, recent_versions, version_at};
-pub use withdrawals::{Withdrawal, WithdrawalKind, find_withdrawal};
+pub use history::{
+    Point, RevisionWalk, has_purged_since, keys, may_be_purged, recent_versions, version_at,
+};
+pub use revision::{Within, Written, written_at};
+pub use withdrawals::{Withdrawal, WithdrawalKind, find_withdrawal, may_miss_withdrawal};
 
 /// A new version, and the stored entry that it replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +128,7 @@ pub fn inherits_secret<R: Reader + ?Sized>(
     for at in address.lookup_order().skip(1) {
         let secrecy = match pending.get(&at) {
             Some(secrecy) => *secrecy,
-            None => query::head(reader, &at)?.filter(|head| head.live).map(|head| head.secret),
+            None => query::live_head(reader, &at)?.map(|head| head.secret),
         };
         if let Some(is_secret) = secrecy {
             return Ok(is_secret);
@@ -134,7 +138,7 @@ pub fn inherits_secret<R: Reader + ?Sized>(
 }
 
 /// The versions that take the place of stored entries.
-type Written<'w> = BTreeMap<&'w Address, &'w Arc<Entry>>;
+type Replacements<'w> = BTreeMap<&'w Address, &'w Arc<Entry>>;
 
 /// The entries at one point. Each entry is read once, up to [`limits::PLAN_BYTES_MAX`] in total.
 #[derive(Debug)]
@@ -188,7 +192,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
 
     /// Returns what is served at `address`.
     pub fn served(&self, address: &Address) -> QueryResult<Served> {
-        self.served_with(address, &Written::new())
+        self.served_with(address, &Replacements::new())
     }
 
     /// Returns what would be served at `address` if its environment had no entry or rollout.
@@ -197,7 +201,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
     }
 
     /// Finds the nearest value, and the nearest rollout that this value doesn't override.
-    fn served_with(&self, address: &Address, written: &Written<'_>) -> QueryResult<Served> {
+    fn served_with(&self, address: &Address, written: &Replacements<'_>) -> QueryResult<Served> {
         let get = |at: &Address| match written.get(at) {
             Some(entry) => Ok((!entry.deleted()).then(|| Arc::clone(entry))),
             None => self.stored(at),
@@ -267,7 +271,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
 
     /// Pairs each version with the entry that it replaces.
     pub fn writes(&self, versions: &[Arc<Entry>]) -> QueryResult<Vec<Write>> {
-        let (mut writes, mut written) = (Vec::new(), Written::new());
+        let (mut writes, mut written) = (Vec::new(), Replacements::new());
         for after in versions {
             let before = match written.insert(&after.address, after) {
                 Some(earlier) => (!earlier.deleted()).then(|| Arc::clone(earlier)),
@@ -289,7 +293,8 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
         selected: &[Environment],
         versions: &[Arc<Entry>],
     ) -> QueryResult<Vec<Effect>> {
-        let written: Written<'_> = versions.iter().map(|entry| (&entry.address, entry)).collect();
+        let written: Replacements<'_> =
+            versions.iter().map(|entry| (&entry.address, entry)).collect();
         let (mut readers, mut used) = (BTreeSet::new(), BTreeMap::new());
         for address in written.keys().flat_map(|at| [Some((*at).clone()), subject(at)]).flatten() {
             let heirs = selected.iter().filter(|other| other.reads(address.environment));

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use super::Served;
-use super::history::{Point, previous_version, version_at};
+use super::history::{Point, is_purged_after, previous_version, version_at};
 use crate::entry::{Entry, ValueOrigin};
 use crate::names::Address;
 use crate::query::{self, QueryError, QueryResult};
@@ -65,8 +65,30 @@ pub fn find_withdrawal<R: Reader + ?Sized>(
     Ok(last.and_then(|end| end.withdrawal))
 }
 
+/// Returns whether [`find_withdrawal`] can miss a withdrawal after `revision`, because the versions
+/// that would show it were removed.
+pub fn may_miss_withdrawal<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    revision: u64,
+) -> QueryResult<bool> {
+    let point = Point::Revision(revision);
+    for source in sources(address) {
+        match version_at(reader, &source, point) {
+            // The environment served its own value, so the inherited ones don't matter.
+            Ok(Some(entry)) if source.key == address.key && !entry.deleted() => break,
+            Ok(None) if is_purged_after(reader, &source, point)? => return Ok(true),
+            Ok(_) => {}
+            Err(QueryError::Rejected(_)) => return Ok(true),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}
+
 /// Compares only the few values that were ever withdrawn, because a comparison parses or decrypts a
-/// value. For most keys, the heads list every withdrawal, so the length of the history doesn't matter.
+/// value. For most keys, those are the candidates and the values before the undos that the heads list,
+/// so the length of the history doesn't matter.
 fn may_be_withdrawn<R: Reader + ?Sized>(
     reader: &R,
     address: &Address,
@@ -76,7 +98,13 @@ fn may_be_withdrawn<R: Reader + ?Sized>(
     for source in sources(address) {
         let Some(head) = query::head(reader, &source)? else { continue };
         let is_rollout = source.key != address.key;
-        if is_rollout || head.had_secrets || head.undos.len() == Head::UNDOS_KEPT {
+        if is_rollout {
+            if was_candidate(reader, &source, &head, &has_value)? {
+                return Ok(true);
+            }
+            continue;
+        }
+        if head.had_secrets || head.undos.len() == Head::UNDOS_KEPT {
             let is_match = |end: &End| end.withdrawal.is_some() && has_value(end.entry.as_deref());
             return Ok(Timeline::at(reader, address, point)?.find(reader, is_match)?.is_some());
         }
@@ -89,6 +117,27 @@ fn may_be_withdrawn<R: Reader + ?Sized>(
         }
     }
     Ok(false)
+}
+
+/// Returns whether any rollout that is stored at `address` had the value.
+fn was_candidate<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    head: &Head,
+    has_value: impl Fn(Option<&Entry>) -> bool,
+) -> QueryResult<bool> {
+    let lookback = usize::try_from(lookback_versions(reader)?).unwrap_or(usize::MAX);
+    for version in head.numbering().down_from(head.latest_version).take(lookback) {
+        let Some(entry) = query::stored_version(reader, address, version)? else { break };
+        if !entry.deleted() && has_value(Some(&entry)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn lookback_versions<R: Reader + ?Sized>(reader: &R) -> QueryResult<u64> {
+    Ok(query::meta(reader)?.history_limit.max(LOOKBACK_VERSIONS))
 }
 
 /// Returns the addresses that decide what is served at `address`, in order of precedence.
@@ -139,7 +188,7 @@ struct Timeline(Vec<Cursor>);
 
 impl Timeline {
     fn at<R: Reader + ?Sized>(reader: &R, address: &Address, point: Point) -> QueryResult<Self> {
-        let steps_left = query::meta(reader)?.history_limit.max(LOOKBACK_VERSIONS);
+        let steps_left = lookback_versions(reader)?;
         let mut cursors = Vec::new();
         for source in sources(address) {
             let version = match version_at(reader, &source, point) {

@@ -8,6 +8,7 @@ use prost::Message;
 use super::{Address, COMMAND_FORMAT_OLDEST, DecodeError, Versioned, address, required, value};
 use crate::approvals::Review;
 use crate::command;
+use crate::deleted;
 use crate::details::Details;
 use crate::entry::{self, ValueOrigin};
 use crate::erasure;
@@ -116,6 +117,37 @@ impl TryFrom<Erase> for erasure::Erase {
     fn try_from(erase: Erase) -> Result<Self, DecodeError> {
         let copies = Versioned::compares(erase.copies)?;
         Ok(Self { address: address(erase.address)?, copies, reason: erase.reason })
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Discard {
+    #[prost(uint64, tag = "1")]
+    revision: u64,
+    /// Each item has an address in the scope, and the revision in place of a version.
+    #[prost(message, repeated, tag = "2")]
+    purges: Vec<Versioned>,
+}
+
+impl From<&deleted::Discard> for Discard {
+    fn from(deleted::Discard { revision, purges }: &deleted::Discard) -> Self {
+        let encode = |purge: &deleted::Purge| {
+            Versioned::new(&purge.namespace.any_key(purge.environment), purge.before)
+        };
+        Self { revision: *revision, purges: purges.iter().map(encode).collect() }
+    }
+}
+
+impl TryFrom<Discard> for deleted::Discard {
+    type Error = DecodeError;
+
+    fn try_from(Discard { revision, purges }: Discard) -> Result<Self, DecodeError> {
+        let decode = |purge: Versioned| {
+            let (names::Address { namespace, environment, .. }, before) = purge.read()?;
+            Ok(deleted::Purge { namespace, environment, before })
+        };
+        let purges = purges.into_iter().map(decode).collect::<Result<_, DecodeError>>()?;
+        Ok(Self { revision, purges })
     }
 }
 

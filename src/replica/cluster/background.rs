@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    Applied, BootstrapCluster, Command, Node as Registration, Operation, Rejection,
+    Applied, BootstrapCluster, Command, Feature, Node as Registration, Operation, Rejection, query,
 };
 use llm_config_proto::internal::IdentifyReply;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -68,6 +68,7 @@ impl BackgroundTasks {
                     self.propose_cluster_id().await;
                 }
                 self.register().await;
+                self.limit_change_log().await;
                 if last_ping.is_none_or(|at| at.elapsed() >= PING_INTERVAL) {
                     last_ping = Some(Instant::now());
                     self.ping(&mut unreachable_rounds).await;
@@ -171,6 +172,16 @@ impl BackgroundTasks {
             self.propose(Operation::BootstrapCluster(bootstrap_command)).await
         {
             tracing::info!(cluster_id, "bootstrapped cluster");
+        }
+    }
+
+    async fn limit_change_log(&self) {
+        let Some(entries) = self.node.local.tuning.change_log_entries_max else { return };
+        let Ok(meta) = query::meta(&self.node.local.state.view()) else { return };
+        let is_due = meta.supports(Feature::DeletedHistory)
+            && meta.history.change_log_entries_max != Some(entries);
+        if is_due && self.node.leads() {
+            self.propose(Operation::LimitChangeLog(entries)).await;
         }
     }
 

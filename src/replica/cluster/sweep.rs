@@ -1,11 +1,12 @@
-//! Frees the replicated data that deleting entries doesn't remove: audit records and idempotency
-//! keys. The same commands index the audit records that an older release wrote.
+//! Frees the replicated data that deleting entries doesn't remove: audit records, idempotency keys
+//! and purged history. The same commands index the audit records that an older release wrote.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{Command, Feature, Operation, query, sweep};
 
+use crate::cluster::discard::deleted_entries;
 use crate::node::Node;
 use crate::requests::propose;
 
@@ -23,6 +24,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         tokio::time::sleep(INTERVAL).await;
         if node.leads() && Feature::AuditIndex.is_in(node.local.state.active_format()) {
             let is_full = node.blocks_writes() || node.full_peer().is_some();
+            deleted_entries::enforce_share(node).await;
             sweep_backlog(node, is_full).await;
         }
     }
@@ -34,6 +36,7 @@ async fn sweep_backlog(node: &Arc<Node>, is_full: bool) {
     for _ in 0..SWEEPS_PER_ROUND_MAX {
         let Ok(meta) = query::meta(&node.local.state.view()) else { return };
         let has_backlog = sweep::has_audit_backlog(&meta)
+            || sweep::has_purge_backlog(&meta)
             || (is_full && sweep::has_expired_requests(&meta, cutoff_ms));
         if !has_backlog || !commit(node, Command::new(ACTOR, Operation::Sweep)).await {
             return;

@@ -433,8 +433,8 @@ fn log_bytes_max(storage_quota: u64) -> u64 {
     }
 }
 
-/// Builds the replica tuning parameters. Tests can override the snapshot interval (debug builds
-/// only) and the state comparison interval with environment variables.
+/// Builds the replica tuning parameters. With environment variables, tests can override the state
+/// comparison interval and, in debug builds, the snapshot interval and the size of the change log.
 fn tuning(settings: &Settings) -> Tuning {
     let mut tuning = Tuning {
         storage_quota_bytes: settings.storage_quota,
@@ -449,6 +449,9 @@ fn tuning(settings: &Settings) -> Tuning {
         number("LLM_CONFIG_TEST_SNAPSHOT_ENTRIES").filter(|_| cfg!(debug_assertions))
     {
         (tuning.snapshot_log_entries, tuning.log_entries_kept) = (entries, entries / 4);
+    }
+    if cfg!(debug_assertions) {
+        tuning.change_log_entries_max = number("LLM_CONFIG_TEST_CHANGE_LOG_ENTRIES");
     }
     if let Some(seconds) = number("LLM_CONFIG_TEST_COMPARISON_SECONDS") {
         tuning.comparison_interval = Duration::from_secs(seconds);

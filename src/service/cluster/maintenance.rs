@@ -112,8 +112,8 @@ impl From<(u64, Result<u64, String>)> for OtherCacheCleared {
 #[schema(as = CompactBody)]
 pub struct CompactRequest {
     /// Discard changes before this revision from every node's change log, so watches can no longer
-    /// start before it. Values and history are not affected. If omitted, only this node's storage
-    /// is compacted.
+    /// start before it, and purge the entries that were deleted before it. Existing entries keep their
+    /// history. If omitted, only this node's storage is compacted.
     pub revision: Option<u64>,
 }
 

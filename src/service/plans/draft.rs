@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use llm_config_domain::effects::{Point, Write, version_at};
+use llm_config_domain::effects::{Point, Within, Write, Written, version_at};
 use llm_config_domain::{
     Action, Address, Compare, Delete, Entry, Environment, Key, Namespace, Need, Operation, Set,
     Txn, TxnOp, Value, ValueOrigin, limits, query,
@@ -250,12 +250,13 @@ impl Service {
             Intent::Revision(revision) | Intent::RevisionWithSecrets(revision) => {
                 let compare_secrets = matches!(intent, Intent::RevisionWithSecrets(_));
                 return Ok(Box::new(move |view| {
-                    let mut written = revert::written_at(view, revision)?;
-                    written.retain(|entry| can_read(&permissions, &entry.address));
+                    let Written { versions: written, missing } =
+                        revert::written_at(view, revision, Within::Readable(&permissions))?;
+                    let notices = Vec::from_iter(revert::missing_notice(revision, &missing));
                     let earlier = Some(Point::Revision(revision - 1));
                     let origin = written.first().map(|entry| entry.origin).unwrap_or_default();
                     let options = WriteOptions { compare_secrets, import: None };
-                    Ok(Draft { written, earlier, origin, options, ..Draft::default() })
+                    Ok(Draft { written, earlier, origin, options, notices, ..Draft::default() })
                 }));
             }
             Intent::Proposal(target) | Intent::Approval(target) => {

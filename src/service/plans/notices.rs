@@ -14,8 +14,14 @@ const QUOTED_BYTES: usize = 200;
 const STORED_KINDS: [NoticeKind; 3] =
     [NoticeKind::Conflict, NoticeKind::Warning, NoticeKind::Skipped];
 /// The other topics follow from a proposal's operations.
-const STORED_TOPICS: [Topic; 5] =
-    [Topic::Empty, Topic::Override, Topic::Provider, Topic::Repeat, Topic::Withdrawn];
+const STORED_TOPICS: [Topic; 6] = [
+    Topic::Empty,
+    Topic::Incomplete,
+    Topic::Override,
+    Topic::Provider,
+    Topic::Repeat,
+    Topic::Withdrawn,
+];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
@@ -57,6 +63,8 @@ pub enum Topic {
     Plaintext,
     /// A rollback finds several versions with the same value.
     Repeat,
+    /// Some history was removed, so the plan may have missed a change or a conflict.
+    Incomplete,
 }
 
 impl Topic {
@@ -69,6 +77,7 @@ impl Topic {
             Self::Plaintext => "plaintext",
             Self::Prompt => "prompt",
             Self::Empty => "empty",
+            Self::Incomplete => "incomplete",
             Self::Override => "override",
             Self::Provider => "provider",
             Self::Repeat => "repeat",

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use llm_config_domain::effects::{self, Point, Served, State, recent_versions, version_at};
+use llm_config_domain::effects::{
+    self, Point, Served, State, may_miss_withdrawal, recent_versions, version_at,
+};
 use llm_config_domain::rollouts::subject;
 use llm_config_domain::{
     Action, Address, Details, Entry, Environment, Key, Need, ValueOrigin, limits, query,
@@ -133,6 +135,7 @@ impl Merge<'_> {
             inherited => self.note_newer_decision(address, new, inherited)?,
         }
         self.note_interrupted_rollout(address, target);
+        self.note_cut_history(address, new)?;
         self.note_missing_secrets(address, new, current)
     }
 
@@ -219,6 +222,19 @@ impl Merge<'_> {
         );
         let notice = kind.at(address, message).about(Topic::Override);
         self.draft.notices.push(notice.describing(entry.address.environment));
+        Ok(())
+    }
+
+    /// Warns if the value is older than the target's history, where its withdrawal would be.
+    fn note_cut_history(&mut self, address: &Address, new: &Entry) -> Result<()> {
+        if may_miss_withdrawal(self.view, address, new.revision)? {
+            let message = format!(
+                "has a value that is older than the history of {}, so it may have been withdrawn there",
+                address.environment
+            );
+            let notice = Warning.at(address, message).about(Topic::Incomplete);
+            self.draft.notices.push(notice.describing(self.from));
+        }
         Ok(())
     }
 

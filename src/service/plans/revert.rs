@@ -1,17 +1,16 @@
 //! Drafts the writes that undo a revision or return to an earlier point.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use llm_config_domain::effects::{self, Point, WithdrawalKind, find_withdrawal};
+use llm_config_domain::effects::{self, Point, WithdrawalKind, Within, Written, find_withdrawal};
 use llm_config_domain::restore::may_be_lost;
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_domain::{Action, Address, Entry, Key, Need, Permissions, limits, query};
+use llm_config_domain::{Action, Address, Entry, Key, Namespace, Need, Permissions, limits, query};
 use llm_config_replica::View;
 
 use super::can_read;
 use super::draft::{Draft, is_same};
-use super::notices::NoticeKind::{Conflict, Skipped};
+use super::notices::NoticeKind::{Conflict, Skipped, Warning};
 use super::notices::{Notice, Topic, attribution};
 use super::requests::KeyFilter;
 use super::undo::{Undo, is_same_rollout, missing_history};
@@ -43,12 +42,28 @@ impl KeyFilter {
 }
 
 /// Returns the versions that a revision wrote, other than those of proposals.
-pub(super) fn written_at(view: &View, revision: u64) -> Result<Vec<Arc<Entry>>> {
-    let found = query::changes(view, revision, 1)?.pop().filter(|found| found.revision == revision);
-    let what = format!("revision {revision} not found");
-    let changes = found.ok_or(ServiceError::NotFound { what, revision: None })?.changes;
-    let entries = changes.into_iter().map(|change| change.entry);
-    Ok(entries.filter(|entry| entry.address.namespace.proposal_target().is_none()).collect())
+pub(super) fn written_at(view: &View, revision: u64, within: Within<'_>) -> Result<Written> {
+    let Some(mut written) = effects::written_at(view, revision, within)? else {
+        let what = format!("revision {revision} not found");
+        return Err(ServiceError::NotFound { what, revision: None });
+    };
+    let is_selected = |address: &Address| match within {
+        Within::Namespace(namespace) => address.namespace == *namespace,
+        Within::Readable(permissions) if !can_read(permissions, address) => false,
+        Within::Readable(_) | Within::Everywhere => address.namespace.proposal_target().is_none(),
+    };
+    written.versions.retain(|entry| is_selected(&entry.address));
+    written.missing.retain(is_selected);
+    Ok(written)
+}
+
+/// Returns a warning if a plan may leave out some of a revision's changes.
+pub(super) fn missing_notice(revision: u64, missing: &[Address]) -> Option<Notice> {
+    let Address { namespace, environment, .. } = missing.first()?;
+    let message = format!(
+        "revision {revision} may have changed more entries in {namespace} in {environment}, whose history doesn't reach back that far"
+    );
+    Some(Warning.overall(message).about(Topic::Incomplete).describing(*environment))
 }
 
 /// An empty `namespace` selects all namespaces.
@@ -59,13 +74,18 @@ pub(super) fn revision(
     namespace: &str,
     filter: &KeyFilter,
 ) -> Result<Draft> {
-    let mut written = written_at(view, revision)?;
-    if !written.iter().all(|entry| can_read(permissions, &entry.address)) {
+    let selected = if namespace.is_empty() { None } else { Some(Namespace::parse(namespace)?) };
+    let within = selected.as_ref().map_or(Within::Everywhere, Within::Namespace);
+    let Written { versions: mut written, missing } = written_at(view, revision, within)?;
+    let mut addresses = written.iter().map(|entry| &entry.address).chain(&missing);
+    if !addresses.all(|address| can_read(permissions, address)) {
         let reason =
             format!("revision {revision} changed entries that you are not allowed to read");
         return Err(ServiceError::PermissionDenied { reason, action: Some(Action::Read) });
     }
-    written.retain(|entry| namespace.is_empty() || entry.address.namespace.as_str() == namespace);
+    if written.is_empty() && !missing.is_empty() {
+        return Err(missing_history(&format!("the entries that revision {revision} changed")));
+    }
     if written.is_empty() {
         let scope = if namespace.is_empty() { "" } else { " in this namespace" };
         let reason = format!("{revision} changed no values{scope}, so there is nothing to revert");
@@ -79,7 +99,11 @@ pub(super) fn revision(
     for version in last.into_values() {
         undo_version(view, &mut undo, version)?;
     }
-    undo.finish()
+    let mut draft = undo.finish()?;
+    if filter.keys.is_empty() {
+        draft.notices.extend(missing_notice(revision, &missing));
+    }
+    Ok(draft)
 }
 
 /// Undoes one of the versions that a revision wrote.
@@ -113,10 +137,11 @@ fn undo_version(view: &View, undo: &mut Undo<'_>, version: &Entry) -> Result<()>
     Ok(())
 }
 
-/// Returns whether the change log shows that a restore jumped over this revision.
+/// Returns whether a restore jumped over this revision.
 fn is_lost(view: &View, revision: u64) -> Result<bool> {
     let meta = query::meta(view)?;
-    Ok(revision >= meta.oldest_revision && may_be_lost(view, &meta, revision)?)
+    let is_logged = revision >= meta.oldest_revision;
+    Ok(meta.has_jumped_over(revision) || is_logged && may_be_lost(view, &meta, revision)?)
 }
 
 /// `scope` is any address in the namespace and environment. Without `restore_rotated`, a secret that
@@ -142,7 +167,8 @@ pub(super) fn to(
         }
         _ => return Err(ServiceError::invalid("point", "is in the future")),
     };
-    if effects::has_purged_since(view, namespace, *environment, point)? {
+    // A purged entry leaves no trace of its key, so only listed keys can be checked one by one.
+    if filter.keys.is_empty() && effects::has_purged_since(view, namespace, *environment, point)? {
         return Err(missing_history(&format!("the deleted entries of {namespace}")));
     }
     let keys = effects::keys(view, namespace, *environment, "")?;
@@ -158,6 +184,9 @@ pub(super) fn to(
     let mut was_empty = filter.keys.is_empty();
     let mut kept_secrets = Vec::new();
     for address in addresses {
+        if !filter.keys.is_empty() && effects::may_be_purged(view, &address, point)? {
+            return Err(missing_history(address.key.as_str()));
+        }
         let old = undo.then.served(&address)?.entry;
         was_empty &= old.is_none();
         let mut kept_secret = None;
@@ -213,7 +242,7 @@ fn rotation_notice(
     if !can_read(permissions, &by.address) {
         return Ok(Some(notice("")));
     }
-    let details = format!(": it was written again {}", attribution(by));
+    let details = format!(": it was first written again {}", attribution(by));
     Ok(Some(notice(&details).describing(by.address.environment)))
 }
 

@@ -210,7 +210,7 @@ pub(super) fn is_same_rollout(one: Option<&Entry>, other: Option<&Entry>) -> boo
 
 pub(super) fn missing_history(of: &str) -> ServiceError {
     let what = format!(
-        "cannot revert: the history of {of} doesn't reach back that far; choose a later point, or roll back single entries"
+        "cannot revert: the history of {of} doesn't reach back that far; choose a later point, or list the keys to revert"
     );
     ServiceError::NotFound { what, revision: None }
 }

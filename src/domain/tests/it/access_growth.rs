@@ -132,7 +132,8 @@ fn queries_skip_other_tenants() {
             assert_eq!(found.entries.len(), 2);
             for (limit, expected) in [(2, &[3, 2][..]), (20, &[3, 2, 1])] {
                 let recent = search::recent(state, &permissions, limit).unwrap();
-                let revisions: Vec<_> = recent.iter().map(|(entry, _)| entry.revision).collect();
+                let revisions: Vec<_> =
+                    recent.revisions.iter().map(|(entry, _)| entry.revision).collect();
                 assert_eq!(revisions, expected);
             }
         })

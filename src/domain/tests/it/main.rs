@@ -8,6 +8,7 @@ mod approvals;
 mod audit_index;
 mod audit_targets;
 mod backups;
+mod deleted;
 mod identity;
 mod membership;
 mod properties;

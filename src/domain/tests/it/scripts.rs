@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use llm_config_domain::{
     Action, AddNode, Address, Authorization, BanOrder, BootstrapCluster, CheckedSchema, Command,
     Compact, Compare, Credential, DataKey, Delete, DeleteSchema, Details, DropDataKey, Entry,
-    Environment, Grant, JsonValue, Key, KeyFilter, ListQuery, MemoryStore, Namespace, Node,
-    Operation, Origin, Outcome, Page, PutSchema, QueryError, RemoveNode, Reseal, ResealedVersion,
-    Role, Rollback, Schema, Scope, Sealed, Set, Token, Txn, TxnOp, TxnResult, Value, bans, diff,
-    key_ring, policy, query, schemas,
+    Environment, Grant, HistoryMeta, JsonValue, Key, KeyFilter, ListQuery, MemoryStore, Namespace,
+    Node, Operation, Origin, Outcome, Page, PutSchema, QueryError, RemoveNode, Reseal,
+    ResealedVersion, Role, Rollback, Schema, Scope, Sealed, Set, Token, Txn, TxnOp, TxnResult,
+    Value, bans, diff, key_ring, policy, query, schemas,
 };
 
 #[test]
@@ -528,7 +528,10 @@ impl Session {
                     format!("{address} v{version}")
                 })
             }
-            "meta" => query::meta(store).map(|meta| format!("{meta:?}")),
+            "meta" => query::meta(store).map(|meta| {
+                // This part is only shown once it has content, which needs format 9.
+                format!("{meta:?}").replace(&format!(", history: {:?}", HistoryMeta::default()), "")
+            }),
             "tables" => Ok(self.tables()),
             "diff" => {
                 let version = |index| {

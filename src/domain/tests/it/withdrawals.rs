@@ -115,6 +115,15 @@ fn undo_is_found_without_reading_the_history() {
 }
 
 #[test]
+fn old_canary_does_not_make_the_history_searched() {
+    let reads = |versions| {
+        let steps = format!("1, rollout 4, rollout delete{}", ", 1".repeat(versions));
+        records_read(&store_after(9, &steps), |reader| assert_eq!(withdrawn(reader), ""))
+    };
+    assert_eq!(reads(200), reads(1));
+}
+
+#[test]
 fn many_later_undos_do_not_hide_a_withdrawal() {
     assert_eq!(
         withdrawn(&store_after(8, &format!("1, 2, undo 1{}", ", 3, undo 1".repeat(20)))),

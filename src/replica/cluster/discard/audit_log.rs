@@ -10,10 +10,9 @@
 use std::sync::Arc;
 
 use llm_config_domain::{AuditRetention, Meta, Operation, limits, query};
-use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::commit_audited;
-use crate::cluster::ping::ping_node;
+use super::quotas::voter_quotas;
 use crate::node::Node;
 
 /// The audit log is shrunk to `1 / QUOTA_DIVISOR` of the quota.
@@ -47,19 +46,7 @@ fn reduced_limit(meta: &Meta, quota_bytes: u64, had_space: bool, is_empty: bool)
 /// Returns the largest quota among the voters, if a voter has reached that quota. A majority of the
 /// voters must respond.
 async fn exhausted_quota(node: &Node) -> Option<u64> {
-    let voters = node.voters();
-    let own_id = node.local.node_id();
-    let membership = Arc::clone(&node.raft.metrics().borrow_watched().membership_config);
-    let peers = membership.nodes().filter(|(id, _)| **id != own_id && voters.contains(**id));
-    let pings = peers.map(|(id, peer)| ping_node(node, *id, &peer.addr));
-    let replies = futures::future::join_all(pings.collect::<Vec<_>>()).await;
-    let responded = replies.iter().flatten().map(|reply| reply.node_id).chain([own_id]).collect();
-    if !voters.is_majority(&responded) {
-        return None;
-    }
-    let own = node.space.stats();
-    let quotas = replies.iter().flatten().map(|reply| (reply.quota_bytes, reply.quota_full));
-    largest_if_full(quotas.chain([(own.quota_bytes, own.quota_full)]))
+    largest_if_full(voter_quotas(node).await?)
 }
 
 fn largest_if_full(quotas: impl IntoIterator<Item = (u64, bool)>) -> Option<u64> {

@@ -1,20 +1,23 @@
 //! Discards history as a last resort, when the size of the store blocks writes.
 //!
-//! The change log is what reverts and rollbacks of deleted entries rely on, so it is only compacted
-//! early if that makes a full voter writable again. The full voter proposes the compaction itself,
+//! Watches resume from the change log, and undos rely on deleted entries, so they are only discarded
+//! early if that makes a full voter writable again. The full voter proposes the command itself,
 //! because only it knows that its local cleanup is finished, and how much space it still needs.
-//! Several voters can do so concurrently: a compaction has an absolute revision, so the cluster loses
+//! Several voters can do so concurrently: the command has absolute revisions, so the cluster loses
 //! no more than the fullest voter needs.
 
 mod audit_log;
+pub(super) mod deleted_entries;
+mod quotas;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::sweep::has_audit_backlog;
+use llm_config_domain::sweep::{has_audit_backlog, has_purge_backlog};
 use llm_config_domain::{
-    Command, Compact, Feature, Operation, Origin, compaction_that_frees, query,
+    Command, Compact, Feature, Meta, Operation, Origin, StoreError, compaction_that_frees,
+    discard_that_frees, query,
 };
 
 use crate::cluster::sweep::{ACTOR, commit};
@@ -33,6 +36,7 @@ const COMPACT_COMMANDS_MAX: usize = 2_000;
 struct Observation {
     shortfall_bytes: u64,
     change_log_start: u64,
+    deleted_bytes: u64,
     audit_max_bytes: u64,
 }
 
@@ -42,6 +46,7 @@ impl Observation {
     fn confirms(&self, previous: &Self) -> bool {
         self.shortfall_bytes.saturating_add(NOISE_BYTES) > previous.shortfall_bytes
             && self.change_log_start == previous.change_log_start
+            && self.deleted_bytes == previous.deleted_bytes
             && self.audit_max_bytes == previous.audit_max_bytes
     }
 }
@@ -75,20 +80,21 @@ impl Discard {
         // Compressed records free less than their size, so each further attempt doubles the estimate.
         let factor = 2_u64.saturating_pow(self.attempts);
         let bytes = shortfall_bytes.saturating_add(NOISE_BYTES).saturating_mul(factor);
-        let plan =
-            platform::block_in_place(|| compaction_that_frees(&node.local.state.view(), bytes));
-        match plan {
-            Ok(Some(revision)) => {
-                if commit_audited(node, Operation::Compact(Compact { revision })).await {
-                    tracing::warn!(
-                        revision,
-                        shortfall_bytes,
-                        "storage is full, discarding the changes before this revision; to keep \
-                        more history, raise --storage-quota or enlarge the disk"
-                    );
-                    self.attempts += 1;
-                    finish_compaction(node).await;
+        match platform::block_in_place(|| plan(node, bytes)) {
+            Ok(Some((revision, operations))) => {
+                for operation in operations {
+                    if !commit_audited(node, operation).await {
+                        return;
+                    }
                 }
+                tracing::warn!(
+                    revision,
+                    shortfall_bytes,
+                    "storage is full, discarding the changes before this revision; to keep more \
+                    history, raise --storage-quota or enlarge the disk"
+                );
+                self.attempts += 1;
+                finish_compaction(node).await;
             }
             // The rest of the log may still cover the shortfall itself.
             Ok(None) if self.attempts > 0 => self.attempts = 0,
@@ -97,6 +103,18 @@ impl Discard {
             Err(error) => tracing::warn!(reason = %error, "failed to measure the change log"),
         }
     }
+}
+
+/// Returns the new start of the change log and the commands that free `bytes`, if there are any.
+fn plan(node: &Node, bytes: u64) -> Result<Option<(u64, Vec<Operation>)>, StoreError> {
+    let view = node.local.state.view();
+    if !Feature::DeletedHistory.is_in(node.local.state.active_format()) {
+        let compact = |revision| (revision, vec![Operation::Compact(Compact { revision })]);
+        return Ok(compaction_that_frees(&view, bytes)?.map(compact));
+    }
+    let Some(discard) = discard_that_frees(&view, bytes)? else { return Ok(None) };
+    let revision = discard.revision;
+    Ok(Some((revision, discard.into_commands().into_iter().map(Operation::Discard).collect())))
 }
 
 /// Returns `None` if discarding history can't help, or if space is about to be freed anyway.
@@ -114,7 +132,7 @@ async fn observe(node: &Arc<Node>) -> Option<Observation> {
         return None;
     }
     let meta = query::meta(&node.local.state.view()).ok()?;
-    if meta.change_log_start < meta.oldest_revision {
+    if is_compacting(&meta) {
         finish_compaction(node).await;
         return None;
     }
@@ -124,6 +142,7 @@ async fn observe(node: &Arc<Node>) -> Option<Observation> {
     Some(Observation {
         shortfall_bytes,
         change_log_start: meta.change_log_start,
+        deleted_bytes: meta.history.deleted_bytes,
         audit_max_bytes: meta.audit.max_bytes,
     })
 }
@@ -153,14 +172,19 @@ fn can_sweep(node: &Node) -> bool {
     Feature::AuditIndex.is_in(node.local.state.active_format())
 }
 
+fn is_compacting(meta: &Meta) -> bool {
+    meta.change_log_start < meta.oldest_revision || has_purge_backlog(meta)
+}
+
 /// Removes the records below the compaction floor. Writes normally do that, but they are blocked.
 async fn finish_compaction(node: &Arc<Node>) {
     for _ in 0..COMPACT_COMMANDS_MAX {
         let Ok(meta) = query::meta(&node.local.state.view()) else { return };
-        if meta.change_log_start >= meta.oldest_revision {
+        if !is_compacting(&meta) {
             return;
         }
-        let operation = Operation::Compact(Compact { revision: meta.oldest_revision });
+        // A higher revision would also purge the deleted entries of every namespace.
+        let operation = Operation::Compact(Compact { revision: 0 });
         if !commit(node, Command::new(ACTOR, operation)).await {
             return;
         }

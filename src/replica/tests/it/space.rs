@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use llm_config_domain::{
-    AuditEvent, AuditKind, AuditQuery, Command, Compact, Operation, audit, query,
+    Address, AuditEvent, AuditKind, AuditQuery, Command, Compact, Delete, Operation, Set, audit,
+    query,
 };
 use llm_config_replica::{MemberChange, MemberError, ProposeError, Replica, Tuning};
 
@@ -310,5 +311,70 @@ async fn history_is_kept_while_a_backup_pins_its_space() {
     wait_for_cleanups(node).await;
     assert_eq!(oldest_revision(node), 1);
     drop(backup_view);
+    cluster.stop().await;
+}
+
+/// Creates and deletes an entry of 1 MB in a namespace of its own.
+async fn churn_namespace(replica: &Replica, number: u64) {
+    let address = Address::parse(&format!("preview-{number}"), "k", "base").unwrap();
+    for mut command in [set_large("k"), delete("k")] {
+        match &mut command.operation {
+            Operation::Set(set) => set.address = address.clone(),
+            Operation::Delete(delete) => delete.address = address.clone(),
+            other => panic!("{other:?}"),
+        }
+        propose(replica, command).await.unwrap();
+    }
+}
+
+fn has_history(replica: &Replica, key: &str) -> bool {
+    query::history(&replica.view(), &address(key), None, 1).is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn short_lived_namespaces_stay_within_a_quarter_of_the_quota() {
+    let tuning = Tuning { change_log_entries_max: Some(4), ..tuning() };
+    let cluster = Cluster::start_tuned(1, &tuning).await;
+    let node = cluster.node(1);
+    let history = || query::meta(&node.view()).unwrap().history;
+    eventually("the change log is limited", || history().change_log_entries_max.is_some()).await;
+    for command in [set("live", 1), set("withdrawn", 1), delete("withdrawn")] {
+        propose(node, command).await.unwrap();
+    }
+    for number in 0..32 {
+        churn_namespace(node, number).await;
+    }
+    eventually("the purge", || history().deleted_bytes <= QUOTA / 4).await;
+    assert!(history().deleted_bytes > QUOTA / 8 && has_history(node, "withdrawn"));
+    let query = AuditQuery { kind: Some(AuditKind::AdminCompact), ..AuditQuery::default() };
+    let record = audit::records(&node.view(), &query).unwrap().page.items.remove(0);
+    assert!(record.event.comment.starts_with("purged the oldest deleted entries of preview-"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_store_names_its_largest_namespace_and_keeps_the_others_history() {
+    let mut cluster = Cluster::start_tuned(1, &Tuning { storage_quota_bytes: 0, ..tuning() }).await;
+    for command in [set("live", 1), set("withdrawn", 1), delete("withdrawn")] {
+        propose(cluster.node(1), command).await.unwrap();
+    }
+    let large = Address::parse("busy", "k", "base").unwrap();
+    for _ in 0..20 {
+        let Operation::Set(set) = set_large("k").operation else { unreachable!() };
+        let set = Set { address: large.clone(), ..set };
+        propose(cluster.node(1), Command::new("test", Operation::Set(set))).await.unwrap();
+    }
+    cluster.stop_node(1).await;
+    cluster
+        .start_node_tuned(1, Tuning { storage_quota_bytes: 16 << 20, ..tuning() })
+        .await
+        .unwrap();
+    cluster.all_ready().await;
+    let node = cluster.node(1);
+
+    let delete = Delete { address: large, expected_version: None, comment: String::new() };
+    propose(node, Command::new("test", Operation::Delete(delete))).await.unwrap();
+    wait_until_writable(node).await;
+    assert!(oldest_revision(node) > 3 && has_history(node, "withdrawn"));
     cluster.stop().await;
 }

@@ -2,6 +2,7 @@
 
 mod guards;
 mod notices;
+mod old_store;
 mod proposed_promotions;
 mod repeated_writes;
 mod restored_secrets;
