@@ -39,6 +39,10 @@ pub struct ClusterView {
     /// The zones whose loss would end the quorum. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub critical_zones: Vec<String>,
+    /// The namespaces that use the most space, largest first. Only present while space is short, and
+    /// for callers with the `cluster` permission.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub largest_namespaces: Vec<NamespaceUsageView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeView>,
 }
@@ -108,9 +112,19 @@ impl From<v1::StatusResponse> for ClusterView {
             members,
             target_voters: status.target_voters,
             failure_tolerance: status.failure_tolerance,
+            largest_namespaces: status.largest_namespaces.into_iter().map(Into::into).collect(),
             critical_zones: status.critical_zones,
             upgrade: None,
         }
+    }
+}
+
+document! {
+    /// The space that a namespace uses.
+    NamespaceUsageView of NamespaceUsage {
+        namespace: String,
+        /// The uncompressed size of all stored versions, including those of deleted entries.
+        bytes: u64,
     }
 }
 

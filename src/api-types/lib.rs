@@ -30,7 +30,9 @@ pub use client::{
     ClientList, ClientView, LockedOutClient, RejectedRollout, RenderFailure, ReportBody,
     TenantRejectionBody, UnansweredView, WithheldSecret,
 };
-pub use cluster::{Addresses, BackupView, ClusterView, MemberView, OffSiteBackups, UpgradeView};
+pub use cluster::{
+    Addresses, BackupView, ClusterView, MemberView, NamespaceUsageView, OffSiteBackups, UpgradeView,
+};
 pub use entry::{
     Diff, Entry, Erasure, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, Review, SetBody,
     replace_value, set_request,

@@ -271,6 +271,11 @@ pub(crate) fn version(address: &Address, version: u64) -> Vec<u8> {
     )
 }
 
+/// Extracts the namespace from a version's storage key.
+pub(crate) fn version_namespace(storage_key: &[u8]) -> Result<Namespace, StoreError> {
+    Ok(scope(storage_key).ok_or_else(|| corrupt("versions"))?.0)
+}
+
 /// Extracts the version number from a version's storage key.
 pub(crate) fn version_number(storage_key: &[u8]) -> Result<u64, StoreError> {
     storage_key

@@ -571,6 +571,14 @@ impl Replica {
         self.inner.node.is_paused()
     }
 
+    /// Returns the namespaces whose versions use the most space, with their sizes. The list is empty
+    /// unless this node is short of space, or a full voter blocks writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn largest_namespaces(&self) -> Vec<(llm_config_domain::Namespace, u64)> {
+        self.inner.node.space.largest_namespaces.load().to_vec()
+    }
+
     /// Returns the status of the startup log replay.
     #[must_use]
     pub fn replay(&self) -> Replay {

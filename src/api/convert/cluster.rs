@@ -1,13 +1,19 @@
 //! Protobuf conversions for cluster members and backups.
 
+use llm_config_domain::Namespace;
 use llm_config_proto::v1;
 use llm_config_replica::{Member, Status};
+use llm_config_service::Context;
 use llm_config_service::Service;
 use llm_config_service::backups::Kept;
 
 use super::timestamp;
 
-pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
+pub(crate) fn status(service: &Service, context: &Context, status: Status) -> v1::StatusResponse {
+    let usage = |(namespace, bytes): (Namespace, u64)| v1::NamespaceUsage {
+        namespace: namespace.to_string(),
+        bytes,
+    };
     let states = service.learner_states(&status);
     let zones = service.zones();
     let with_state = |member: v1::Member| v1::Member {
@@ -18,6 +24,7 @@ pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
     v1::StatusResponse {
         failure_tolerance: service.replica().progress().failure_tolerance.try_into().ok(),
         critical_zones: service.critical_zones(&status, &zones),
+        largest_namespaces: service.largest_namespaces(context).into_iter().map(usage).collect(),
         has_quorum: Some(status.has_quorum),
         cluster_id: status.cluster_id.unwrap_or_default(),
         node_id: status.node_id,

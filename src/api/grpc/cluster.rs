@@ -21,7 +21,7 @@ impl ClusterService for Handlers {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Reply<v1::StatusResponse> {
         let (context, _) = self.open(request)?;
         let status = self.ok(self.0.cluster(&context).await)?;
-        Ok(Response::new(convert::status(&self.0, status)))
+        Ok(Response::new(convert::status(&self.0, &context, status)))
     }
 
     async fn member_add(
@@ -113,6 +113,6 @@ impl MembershipService for Handlers {
             self.open(request)?;
         let request = UpdateMembershipRequest { target_voters, read_replica };
         let status = self.ok(self.0.update_membership(&context, request).await)?;
-        Ok(Response::new(convert::status(&self.0, status)))
+        Ok(Response::new(convert::status(&self.0, &context, status)))
     }
 }

@@ -45,7 +45,7 @@ fn respond_with_status(call: &Call, status: Status) -> HandlerResult {
         has_quorum,
         leader,
         upgrade,
-        ..convert::status(&call.service, status).into()
+        ..convert::status(&call.service, &call.context(), status).into()
     };
     Ok(render::serialized(StatusCode::OK, revision, &view))
 }

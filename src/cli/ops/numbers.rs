@@ -7,7 +7,7 @@ use super::source::{Reading, Source};
 use crate::ops::baseline::measures::{MEASURES, Window, numbers, rounded};
 use crate::ops::metrics_page::Page;
 use crate::ops::prometheus::{Prometheus, Sample, Selector};
-use crate::output::span;
+use crate::output::{bytes, span};
 
 const KEY: &str = "key number";
 const DISK: &str = "disk";
@@ -345,15 +345,6 @@ fn quota(size: f64, quota: f64) -> (Outcome, String) {
 fn used(part: f64, whole: f64) -> (Outcome, String) {
     let ratio = part / whole;
     (Outcome::at(ratio, USED), format!("{:.0}% of {} used", ratio * 100.0, bytes(whole)))
-}
-
-pub(crate) fn bytes(number: f64) -> String {
-    let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    let largest_unit = units.iter().find(|(_, shift)| number >= (1_u64 << shift) as f64);
-    match largest_unit {
-        Some((unit, shift)) => format!("{:.1} {unit}", number / (1_u64 << shift) as f64),
-        None => format!("{number:.0} B"),
-    }
 }
 
 pub(crate) async fn certificates(source: &Source, now: u64) -> Vec<Check> {

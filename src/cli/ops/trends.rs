@@ -10,7 +10,8 @@ use crate::ops::baseline::measures::{MEASURES, Measure, Window, coverage, number
 use crate::ops::baseline::{change, compare_with_baseline, has_regressed};
 use crate::ops::prometheus::{Prometheus, Selector};
 
-use super::numbers::{both, bytes};
+use super::numbers::both;
+use crate::output::bytes;
 
 const TREND: &str = "trend";
 const DISK: &str = "disk full in";

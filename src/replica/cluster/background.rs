@@ -86,6 +86,7 @@ impl BackgroundTasks {
         tasks.spawn(group::run(Arc::clone(&self.node)));
         tasks.spawn(stream::maintain(Arc::clone(&self.node)));
         tasks.spawn(links::watch(Arc::clone(&self.node)));
+        tasks.spawn(super::usage::watch(Arc::clone(&self.node)));
         // On a follower, every append wakes this future, which would poll all of those below.
         tasks.spawn(Self::watch_core(Arc::clone(&self.node)));
         tokio::select! {

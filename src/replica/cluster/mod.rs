@@ -55,4 +55,5 @@ pub(crate) mod reports;
 pub(crate) mod safe_stop;
 mod sweep;
 pub(crate) mod upgrade;
+mod usage;
 pub(crate) mod yielding;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use llm_config_domain::{Operation, TxnOp};
+use llm_config_domain::{Namespace, Operation, TxnOp};
 
 use crate::config::Tuning;
 use crate::status::SpaceStats;
@@ -68,6 +68,8 @@ pub(crate) struct Space {
     /// When each peer last reported being out of space, and whether the cause was its disk. Read
     /// before every write, and updated at most once per second.
     peers: ArcSwap<BTreeMap<u64, (Instant, bool)>>,
+    /// The largest namespaces and their sizes. Empty unless space is short.
+    pub(crate) largest_namespaces: ArcSwap<Vec<(Namespace, u64)>>,
 }
 
 /// Returns whether an operation consumes space. Operations that free space or keep the cluster
@@ -88,6 +90,7 @@ impl Space {
             quota_bytes: tuning.storage_quota_bytes,
             reserve_bytes: tuning.disk_reserve_bytes,
             measured: ArcSwap::default(),
+            largest_namespaces: ArcSwap::default(),
             quota_full: AtomicBool::new(false),
             disk_full: AtomicBool::new(false),
             snapshot_bytes: AtomicU64::new(0),

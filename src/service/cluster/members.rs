@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Action, AuditKind, Need, UpdateMembership};
+use llm_config_domain::{Action, AuditKind, Namespace, Need, UpdateMembership};
 use llm_config_replica::{Advertise, Member, MemberChange, MemberError, Role, Status};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -38,6 +38,16 @@ impl Service {
     pub async fn cluster(&self, context: &Context) -> Result<Status> {
         let authorized = self.authorize(context, &[]).await;
         self.count(context, "cluster", authorized.map(|()| self.replica.status()))
+    }
+
+    /// Returns the largest namespaces while space is short. The sizes include secrets and every
+    /// environment, so a caller without the `cluster` permission gets an empty list.
+    #[doc(hidden)]
+    pub fn largest_namespaces(&self, context: &Context) -> Vec<(Namespace, u64)> {
+        if !context.caller.rights.allow_everywhere(Action::Cluster) {
+            return Vec::new();
+        }
+        self.replica.largest_namespaces()
     }
 
     pub async fn add_member(&self, context: &Context, request: AddMemberRequest) -> Result<Member> {

@@ -266,6 +266,7 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
         voters: voters.len(),
         target_voters: best.target_voters,
         critical_zones: best.critical_zones.clone(),
+        largest_namespaces: views(best.largest_namespaces.clone()),
         voters_reachable: reachable,
         quorum,
         has_quorum: reachable >= quorum && !is_stalled,

@@ -6,7 +6,7 @@ mod render;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 
-use llm_config_api_types::{MemberView, OffSiteBackups, UpgradeView};
+use llm_config_api_types::{MemberView, NamespaceUsageView, OffSiteBackups, UpgradeView};
 use llm_config_client::v1;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,8 @@ pub(crate) struct ClusterView {
     pub(crate) target_voters: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) critical_zones: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) largest_namespaces: Vec<NamespaceUsageView>,
 }
 
 /// A node's self-reported state, or the most up-to-date node's view of it if it did not respond.

@@ -1,10 +1,12 @@
 //! Formats the status as a summary, a table of nodes and a list of problems.
 
-use llm_config_api_types::MemberView;
+use llm_config_api_types::{MemberView, NamespaceUsageView};
 
 use super::{ClusterView, EndpointView, StatusView};
 use crate::commands::cluster::membership_notes;
-use crate::output::{Output, Paint, cell, display_or_dash, one_line, or_dash, table, yes_or_no};
+use crate::output::{
+    Output, Paint, bytes, cell, display_or_dash, one_line, or_dash, table, yes_or_no,
+};
 
 const LOST_VOLUMES_ADVICE: &str = "A waiting node is running without its data, so it can't vote, \
     and restarting it doesn't help. It rejoins once the cluster has a quorum. Start any stopped \
@@ -25,6 +27,15 @@ pub(super) fn print(view: &StatusView, output: Output) -> anyhow::Result<()> {
         }
     }
     output.print_text(view, |view| text(view, output.paint))
+}
+
+fn largest_namespaces(cluster: &ClusterView) -> Option<String> {
+    let describe = |usage: &NamespaceUsageView| {
+        format!("{} ({})", cell(&usage.namespace), bytes(usage.bytes as f64))
+    };
+    let largest = Vec::from_iter(cluster.largest_namespaces.iter().map(describe));
+    (!largest.is_empty())
+        .then(|| format!("space is short; largest namespaces: {}", largest.join(", ")))
 }
 
 pub(crate) fn text(view: &StatusView, paint: Paint) -> String {
@@ -50,6 +61,7 @@ pub(crate) fn text(view: &StatusView, paint: Paint) -> String {
         line(quorum(cluster, paint));
         membership_notes(cluster.target_voters, &view.members).into_iter().for_each(&mut line);
         zone_tolerance(cluster, &view.members, paint).into_iter().for_each(&mut line);
+        largest_namespaces(cluster).iter().for_each(|usage| line(paint.warn(usage)));
         if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
             line(paint.warn(&one_line(&upgrade.summary())));
         }

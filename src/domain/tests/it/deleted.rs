@@ -8,7 +8,7 @@ use llm_config_domain::sweep::has_purge_backlog;
 use llm_config_domain::{
     Address, BootstrapCluster, Command, Compact, Delete, Discard, Environment, JsonValue,
     MemoryStore, Meta, Namespace, Operation, Order, Origin, Overlay, Reader, Set, Txn, TxnOp,
-    apply, discard_that_frees, purges_that_free, query, search,
+    UsageScan, apply, discard_that_frees, purges_that_free, query, search,
 };
 
 use crate::access_growth::records_read;
@@ -381,4 +381,19 @@ fn neighbor_changes_no_history_and_compaction_leaves_no_record_behind() {
         assert_eq!(rows, [shown as u64 + HISTORY_LIMIT, 0, 0], "seed {seed}");
         assert_eq!(store.meta().history.deleted_bytes, 0, "seed {seed}");
     }
+}
+
+#[test]
+fn usage_lists_the_largest_namespaces_with_their_deleted_entries() {
+    let mut store = Store::new();
+    for number in 1..=7 {
+        for _ in 0..number {
+            store.churn(&format!("n{number} k"), 500_000);
+        }
+    }
+    let mut scan = UsageScan::default();
+    let largest = std::iter::repeat_with(|| scan.step(&store.state).unwrap()).flatten().next();
+    let rounded = |(namespace, bytes): (Namespace, u64)| format!("{namespace}:{}", bytes / 500_000);
+    let largest = Vec::from_iter(largest.unwrap().into_iter().map(rounded));
+    assert_eq!(largest, ["n7:7", "n6:6", "n5:5", "n4:4", "n3:3"]);
 }

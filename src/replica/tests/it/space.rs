@@ -371,6 +371,8 @@ async fn full_store_names_its_largest_namespace_and_keeps_the_others_history() {
         .unwrap();
     cluster.all_ready().await;
     let node = cluster.node(1);
+    eventually("the namespaces are measured", || node.largest_namespaces().len() == 2).await;
+    assert_eq!(node.largest_namespaces()[0].0, large.namespace);
 
     let delete = Delete { address: large, expected_version: None, comment: String::new() };
     propose(node, Command::new("test", Operation::Delete(delete))).await.unwrap();
