@@ -155,6 +155,19 @@ pub fn usage<R: Reader + ?Sized>(reader: &R) -> QueryResult<AuditUsage> {
     Ok(AuditUsage { bytes, oldest_ms, retention: AuditRetention { max_age_ms, max_bytes } })
 }
 
+/// Returns the time of the oldest record, if records at or after `from_ms` may have been evicted.
+pub fn truncated_at<R: Reader + ?Sized>(
+    reader: &R,
+    from_ms: Option<u64>,
+) -> QueryResult<Option<u64>> {
+    let meta = query::meta(reader)?;
+    if meta.audit.start == 1 {
+        return Ok(None);
+    }
+    let oldest_ms = usage(reader)?.oldest_ms.unwrap_or(meta.last_time_ms);
+    Ok(from_ms.is_none_or(|from_ms| from_ms <= oldest_ms).then_some(oldest_ms))
+}
+
 /// An audit log query. Unset filters match all records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditQuery {

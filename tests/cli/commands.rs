@@ -208,6 +208,25 @@ fn rotates_data_key_for_one_namespace() {
 }
 
 #[test]
+fn audit_says_when_the_period_starts_before_the_oldest_record() {
+    const WARNING: &str = "earlier records were deleted";
+    let cli = Cli::start();
+    cli.ok("audit retention --max-bytes 1MiB");
+    cli.ok("set pay k 1");
+    assert!(!cli.ok("audit list pay --from 1h").stderr.contains(WARNING));
+    let body = json!({"value": 1, "comment": "x".repeat(4_000)}).to_string();
+    for _ in 0..300 {
+        put(cli.cluster.nodes[0].ports.http, "configs/busy/k", &body);
+    }
+    for command in ["list pay --from 1h", "list pay", "export pay --from 1h"] {
+        cli.ok(&format!("audit {command}")).says(WARNING);
+    }
+    for command in ["list busy --limit 3", "list pay --from 2999-01-01T00:00:00Z"] {
+        assert!(!cli.ok(&format!("audit {command}")).stderr.contains(WARNING), "{command}");
+    }
+}
+
+#[test]
 fn paginates_filters_and_verifies_audit_log() {
     let cli = Cli::start();
     for number in 0..101 {

@@ -136,9 +136,10 @@ impl SecurityService for Handlers {
     ) -> Reply<v1::ListAuditResponse> {
         let (context, message) = self.open(request)?;
         let request = self.ok(audit_request(message))?;
-        let result = self.ok(self.0.audit(&context, request).await)?;
+        let (result, truncated_at_ms) = self.ok(self.0.audit_page(&context, request).await)?;
         let message = v1::ListAuditResponse {
             items: result.items.into_iter().map(convert::record).collect(),
+            truncated_at: truncated_at_ms.map(crate::convert::timestamp),
             next_cursor: result.next_cursor.unwrap_or_default(),
             revision: result.revision,
         };

@@ -35,6 +35,10 @@ pub(super) struct AuditList {
     next_cursor: Option<String>,
     /// The revision at which the page was read.
     revision: u64,
+    /// Present if the requested period starts before the oldest record, whose time this is. The
+    /// earlier records were deleted, so the result may be incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    truncated_at: Option<String>,
 }
 
 /// List audit records
@@ -62,11 +66,13 @@ pub(super) async fn audit(call: Call<AuditParameters>) -> HandlerResult {
         oldest_first,
         page: call.query.page()?,
     };
-    let result = call.service.audit(&call.context(), request).await?;
+    let (result, truncated_at_ms) = call.service.audit_page(&call.context(), request).await?;
+    let format = |time_ms| llm_config_api_types::time(Some(crate::convert::timestamp(time_ms)));
     let list = AuditList {
         items: result.items.into_iter().map(|record| convert::record(record).into()).collect(),
         next_cursor: result.next_cursor,
         revision: result.revision,
+        truncated_at: truncated_at_ms.map(format),
     };
     Ok(render::serialized(StatusCode::OK, result.revision, &list))
 }

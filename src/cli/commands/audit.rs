@@ -1,12 +1,14 @@
 //! The `audit` command, which reads the audit log and verifies its hash chain.
 
+use std::cell::Cell;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 use comfy_table::Table;
 use futures::future::join_all;
-use llm_config_api_types::{AuditRecordView, AuditVerdictView, RetentionView};
+use llm_config_api_types::{AuditRecordView, AuditVerdictView, RetentionView, time};
 use llm_config_client::{Environment, Error, v1};
+use prost_types::Timestamp;
 use serde::Serialize;
 
 use crate::args::{Audit, AuditFilter, Consistency, ListAudit, Retention, age};
@@ -75,8 +77,14 @@ async fn list(session: &Session, args: ListAudit) -> anyhow::Result<()> {
         records.extend(page);
         Ok(records.len() < max_records)
     };
-    pagination::each(|cursor| page(session, &request, cursor), collect).await?;
+    let truncated_at = Cell::new(None);
+    pagination::each(|cursor| page(session, &request, cursor, &truncated_at), collect).await?;
+    // The newest records are complete if there are enough of them.
+    let has_reached_start = oldest_first || records.len() < max_records;
     records.truncate(max_records);
+    if has_reached_start {
+        warn_if_truncated(truncated_at.get());
+    }
     if records.is_empty() && !request.namespace.is_empty() {
         say!("no records match; {:?} doesn't include its child namespaces", request.namespace);
     }
@@ -94,16 +102,31 @@ async fn export(session: &Session, filter: AuditFilter) -> anyhow::Result<()> {
         page.iter().try_for_each(|record| session.output.print_one_of_many(record, line))?;
         Ok(true)
     };
-    pagination::each(|cursor| page(session, &request, cursor), print).await
+    let truncated_at = Cell::new(None);
+    pagination::each(|cursor| page(session, &request, cursor, &truncated_at), print).await?;
+    warn_if_truncated(truncated_at.get());
+    Ok(())
 }
 
+fn warn_if_truncated(oldest: Option<Timestamp>) {
+    if oldest.is_some() {
+        say!(
+            "warning: the audit log starts at {}, and earlier records were deleted; see `llm-config audit retention`",
+            time(oldest)
+        );
+    }
+}
+
+/// Reads a page, and stores where the node says that the log was cut.
 async fn page(
     session: &Session,
     request: &v1::ListAuditRequest,
     cursor: String,
+    truncated_at: &Cell<Option<Timestamp>>,
 ) -> Result<(Vec<AuditRecordView>, String), Error> {
     let mut page =
         session.client.list_audit(v1::ListAuditRequest { cursor, ..request.clone() }).await?;
+    truncated_at.set(page.truncated_at.or(truncated_at.get()));
     if let Some(environment) = &session.global.env {
         let applies = |target: &v1::AuditTarget| {
             target.environment.is_empty()

@@ -98,7 +98,8 @@ async fn export_page(
 }
 
 async fn render_page(call: &ConsoleCall, notice: Markup) -> HandlerResult {
-    let records = call.service.audit(&call.context(), request(call)?).await?;
+    let (records, truncated_at_ms) =
+        call.service.audit_page(&call.context(), request(call)?).await?;
     let filters: Vec<_> =
         call.query.pairs().filter(|(name, value)| *name != "cursor" && !value.is_empty()).collect();
     let kinds = AuditKind::ALL.into_iter().map(|kind| (kind.as_str(), kind.as_str()));
@@ -111,6 +112,9 @@ async fn render_page(call: &ConsoleCall, notice: Markup) -> HandlerResult {
                 div.field { label for=(name) { (label) } input type="datetime-local" id=(name) name=(name) value=(call.query.text(name)); }
             }
             button { "Filter" }
+        }
+        @if let Some(time_ms) = truncated_at_ms {
+            p.hint { "The audit log starts at " (absolute_time(time_ms)) ". Earlier records were deleted, so results and exports may be incomplete." }
         }
         @if records.items.is_empty() {
             p.card { "No matching records" @if records.next_cursor.is_some() { " on this page" } "." }

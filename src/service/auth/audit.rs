@@ -43,6 +43,17 @@ impl Service {
         context: &Context,
         request: AuditRequest,
     ) -> Result<Listed<AuditRecord>> {
+        Ok(self.audit_page(context, request).await?.0)
+    }
+
+    /// Like [`Self::audit`], but also returns the time of the oldest record if the requested period
+    /// starts earlier, and its first records were deleted.
+    #[doc(hidden)]
+    pub async fn audit_page(
+        &self,
+        context: &Context,
+        request: AuditRequest,
+    ) -> Result<(Listed<AuditRecord>, Option<u64>)> {
         let work = async {
             self.authorize(context, &[NEED]).await?;
             let kind = request.kind.as_deref().map(AuditKind::parse).transpose()?;
@@ -69,7 +80,8 @@ impl Service {
                 let result = audit::records(view, &query)?;
                 let next = if result.page.more { result.last_scanned } else { None };
                 let next_cursor = next.map(|at| listing.cursor(&at));
-                Ok(Listed { items: result.page.items, next_cursor, revision })
+                let truncated_at_ms = audit::truncated_at(view, query.from_ms)?;
+                Ok((Listed { items: result.page.items, next_cursor, revision }, truncated_at_ms))
             })
             .await
         };
