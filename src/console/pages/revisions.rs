@@ -34,8 +34,10 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let rows = found.page.items.iter().map(|revision| row(revision, can_revert));
     let main = html! {
         (environment_tabs(None, (&readable, &used), Some(environment), |other| (text(other), url(other.as_str(), ""))))
-        @if found.page.items.is_empty() { p.card { "No changes in this environment." } }
-        @else { (table("Newest first, including inherited values", COLUMNS, rows)) }
+        @if !found.page.items.is_empty() { (table("Newest first, including inherited values", COLUMNS, rows)) }
+        @else if found.page.next_cursor.is_some() { p.card { "The writes that were searched so far didn't change this environment. Continue with the older changes." } }
+        @else if call.query.non_empty("cursor").is_some() { p.card { "No older changes." } }
+        @else { p.card { "No changes in this environment." } }
         @if found.incomplete { p.hint { "Some older changes are no longer in the history." } }
         (next_page("Older changes", found.page.next_cursor.as_ref().map(|cursor| url(environment.as_str(), cursor))))
     };
