@@ -1,10 +1,10 @@
 //! Finds bypasses, policy changes and notable writes in the audit log.
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use llm_config_domain::effects::{Point, version_at};
+use llm_config_domain::effects::{Point, Within, version_at, written_at};
 use llm_config_domain::query::QueryError;
 use llm_config_domain::{
     Address, AuditKind, AuditQuery, AuditRecord, Entry, Environment, approvals, audit, query,
@@ -33,6 +33,10 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    pub(super) fn is_routine(self) -> bool {
+        matches!(self, Self::Secret | Self::Production | Self::Protected)
+    }
+
     /// Returns the group that selects the event, the event's name, and what the actor did.
     pub(super) fn describe(self) -> (WebhookEvents, &'static str, &'static str) {
         use WebhookEvents as Group;
@@ -75,7 +79,7 @@ pub(super) fn read_page(
     from_sequence: u64,
     from_ms: u64,
     groups: &[WebhookEvents],
-) -> Result<(VecDeque<Event>, u64)> {
+) -> Result<(Vec<Event>, u64)> {
     let meta = query::meta(view)?;
     let query = AuditQuery {
         after: from_sequence.checked_sub(1),
@@ -85,36 +89,30 @@ pub(super) fn read_page(
         ..AuditQuery::default()
     };
     let found = audit::records(view, &query)?;
-    let (cluster, mut events) = (meta.cluster_id.unwrap_or_default(), VecDeque::new());
+    let (cluster, mut events) = (meta.cluster_id.unwrap_or_default(), Vec::new());
     // The cluster that a backup came from has already sent the events in that backup.
     for record in found.page.items.iter().filter(|record| record.revision >= meta.restored_revision)
     {
-        let all = summaries(view, record, meta.oldest_revision)?.into_iter().enumerate();
+        let all = summaries(view, record)?.into_iter().enumerate();
         let selected = all.filter(|(_, (kind, _))| groups.contains(&kind.describe().0));
-        events.extend(selected.map(|(index, (kind, summary))| Event {
-            id: format!("{cluster}-audit-{}-{index}", record.sequence),
-            position: record.sequence,
-            time_ms: record.time_ms,
-            actor: record.event.actor.clone(),
-            subject: Subject::Audited(kind, summary),
-        }));
+        for (index, (kind, summary)) in selected {
+            let AuditRecord { sequence, time_ms, event, .. } = record;
+            let id = format!("{cluster}-audit-{sequence}-{index}");
+            let subject = Subject::Audited(kind, summary);
+            events.push(Event::new(id, *sequence, *time_ms, &event.actor, subject));
+        }
     }
     let last = found.last_scanned.filter(|_| found.page.more);
     Ok((events, last.map_or(meta.audit.next, |last| last + 1)))
 }
 
 /// Returns the events of one record. A large change has several records, and its first one stands for
-/// all of them, because the entries are read from the change log.
-fn summaries(
-    view: &View,
-    record: &AuditRecord,
-    oldest_revision: u64,
-) -> Result<Vec<(Kind, Summary)>> {
+/// all of them.
+fn summaries(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
     // A policy's target has no version.
     let has_entries = record.event.targets.iter().any(|target| target.version > 0);
-    let is_in_change_log = has_entries && record.revision >= oldest_revision;
     let mut found = match record.event.kind {
-        _ if !is_in_change_log => Vec::new(),
+        _ if !has_entries => Vec::new(),
         AuditKind::ConfigSet | AuditKind::ConfigDelete => writes(view, record)?,
         AuditKind::ConfigRollback | AuditKind::ConfigTxn | AuditKind::PolicyBypass
             if audit::is_continuation(view, record)? =>
@@ -125,7 +123,7 @@ fn summaries(
         AuditKind::PolicyBypass => bypasses(view, record)?,
         _ => Vec::new(),
     };
-    // Only the record knows about a bypass that was compacted, or that is older than format 7.
+    // Only the record knows about a bypass whose versions were removed, or that is older than format 7.
     if found.is_empty() {
         found.extend(policy_event(record));
     }
@@ -134,9 +132,11 @@ fn summaries(
 
 /// Returns the versions that a record's revision wrote.
 fn versions(view: &View, record: &AuditRecord) -> Result<Vec<Arc<Entry>>> {
-    let page = query::changes(view, record.revision, 1)?;
-    let revision = page.into_iter().filter(|changes| changes.revision == record.revision);
-    Ok(revision.flat_map(|all| all.changes).map(|change| change.entry).collect())
+    match written_at(view, record.revision, Within::Everywhere) {
+        Ok(written) => Ok(written.unwrap_or_default().versions),
+        Err(QueryError::Rejected(_)) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns one event per namespace and environment in which an entry bypassed a policy.
@@ -264,6 +264,22 @@ impl Summary {
             reason: reason.to_owned(),
             ..Self::default()
         }
+    }
+
+    /// Adds the keys of a later change, and takes its revision and reason. Returns `false` if the
+    /// result wouldn't list every key.
+    pub(super) fn absorb(&mut self, later: &Self) -> bool {
+        let lists_all = |summary: &Self| summary.key_count == summary.keys.len();
+        let new_keys =
+            BTreeSet::from_iter(later.keys.iter().filter(|key| !self.keys.contains(key)));
+        if !lists_all(self) || !lists_all(later) || self.keys.len() + new_keys.len() > KEYS_LISTED {
+            return false;
+        }
+        self.keys.extend(new_keys.into_iter().cloned());
+        self.key_count = self.keys.len();
+        self.revision = later.revision;
+        self.reason.clone_from(&later.reason);
+        true
     }
 
     fn add(&mut self, address: &Address, revision: u64) {

@@ -1,7 +1,5 @@
 //! Finds the steps of proposals in the change log.
 
-use std::collections::VecDeque;
-
 use llm_config_domain::{APPROVAL_POLICY_KEY, Entry, Value, query};
 use llm_config_replica::View;
 use serde::de::IgnoredAny;
@@ -15,12 +13,68 @@ const PAGE_REVISIONS: usize = 256;
 
 pub(super) struct Event {
     /// The same on every node and for every attempt.
-    pub(super) id: String,
+    id: String,
+    /// Identifies the last event that was merged into this one.
+    merged_through: Option<u64>,
     /// The revision of a proposal's step, or the sequence number of an audit record.
     pub(super) position: u64,
     pub(super) time_ms: u64,
     pub(super) actor: String,
     pub(super) subject: Subject,
+    pub(super) is_attempted: bool,
+}
+
+impl Event {
+    pub(super) fn new(
+        id: String,
+        position: u64,
+        time_ms: u64,
+        actor: &str,
+        subject: Subject,
+    ) -> Self {
+        let actor = actor.to_owned();
+        Self { id, merged_through: None, position, time_ms, actor, subject, is_attempted: false }
+    }
+
+    /// Receivers discard an ID that they have seen. The next leader may merge more events into this
+    /// one, so the ID says where the merge ended.
+    pub(super) fn id(&self) -> String {
+        match self.merged_through {
+            Some(position) => format!("{}-{position}", self.id),
+            None => self.id.clone(),
+        }
+    }
+
+    /// Returns whether the event only reports a write, of which a job can make thousands.
+    pub(super) fn is_routine(&self) -> bool {
+        matches!(&self.subject, Subject::Audited(kind, _) if kind.is_routine())
+    }
+
+    /// Adds the keys of a later event with the same kind, place and actor. Returns `false` if they
+    /// don't fit.
+    pub(super) fn absorb(&mut self, later: &Self) -> bool {
+        let (Subject::Audited(_, change), Subject::Audited(_, later_change)) =
+            (&mut self.subject, &later.subject)
+        else {
+            return false;
+        };
+        if !change.absorb(later_change) {
+            return false;
+        }
+        self.time_ms = later.time_ms;
+        self.merged_through = Some(later.merged_through.unwrap_or(later.position));
+        true
+    }
+
+    /// Returns the approximate memory use.
+    pub(super) fn size(&self) -> usize {
+        let (reason, keys) = match &self.subject {
+            Subject::Proposal(_, proposal) => (&proposal.reason, &proposal.keys),
+            Subject::Audited(_, change) => (&change.reason, &change.keys),
+        };
+        let key_bytes: usize = keys.iter().map(|key| size_of::<String>() + key.len()).sum();
+        size_of::<Self>() + self.id.len() + self.actor.len() + reason.len() + key_bytes
+    }
 }
 
 pub(super) enum Subject {
@@ -41,20 +95,23 @@ pub(super) struct Summary {
 }
 
 /// Returns the events in one page of the change log, and the first revision of the next page.
-pub(super) fn read_page(view: &View, from_revision: u64) -> Result<(VecDeque<Event>, u64)> {
+pub(super) fn read_page(view: &View, from_revision: u64) -> Result<(Vec<Event>, u64)> {
     let meta = query::meta(view)?;
     let cluster = meta.cluster_id.unwrap_or_default();
     let page = query::changes(view, from_revision.max(meta.oldest_revision), PAGE_REVISIONS)?;
-    let mut events = VecDeque::new();
+    let mut events = Vec::new();
     for (index, change) in page.iter().flat_map(|revision| revision.changes.iter().enumerate()) {
         let entry = &change.entry;
-        events.extend(step(view, entry)?.map(|(action, proposal)| Event {
-            id: format!("{cluster}-{}-{index}", entry.revision),
-            position: entry.revision,
-            time_ms: entry.updated_at_ms,
-            actor: entry.updated_by.clone(),
-            subject: Subject::Proposal(action, proposal),
-        }));
+        let Some((action, proposal)) = step(view, entry)? else { continue };
+        let id = format!("{cluster}-{}-{index}", entry.revision);
+        let subject = Subject::Proposal(action, proposal);
+        events.push(Event::new(
+            id,
+            entry.revision,
+            entry.updated_at_ms,
+            &entry.updated_by,
+            subject,
+        ));
     }
     Ok((events, page.last().map_or(meta.revision, |last| last.revision) + 1))
 }

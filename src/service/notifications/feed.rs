@@ -1,14 +1,15 @@
 //! Reads the undelivered events of one log, and replicates how far their delivery has come.
 
-use std::collections::VecDeque;
-
 use llm_config_domain::{Command, Feature, Meta, Operation};
 
-use super::event::{self, Event};
-use super::{AGE_MS_MAX, audited};
+use super::queue::Queue;
+use super::{AGE_MS_MAX, audited, event};
 use crate::Service;
 use crate::error::Result;
 use crate::settings::WebhookEvents;
+
+/// Bounds the time between two deliveries while the feed catches up with its log.
+const PAGES_PER_ROUND: usize = 256;
 
 #[derive(Clone)]
 pub(super) enum Log {
@@ -22,13 +23,12 @@ pub(super) struct Feed {
     log: Log,
     /// The first position that hasn't been read.
     next: u64,
-    /// The undelivered events from one page of the log.
-    pub(super) queue: VecDeque<Event>,
+    pub(super) queue: Queue,
 }
 
 impl Feed {
     pub(super) fn new(log: Log) -> Self {
-        Self { log, next: 0, queue: VecDeque::new() }
+        Self { log, next: 0, queue: Queue::default() }
     }
 
     /// Returns the replicated position, which is 0 until the feed is first enabled.
@@ -49,33 +49,47 @@ impl Feed {
 
     /// Returns the first position that may have undelivered events.
     pub(super) fn position(&self) -> u64 {
-        self.queue.front().map_or(self.next, |event| event.position)
+        self.queue.position().unwrap_or(self.next)
     }
 
-    /// Reads the next page if the queue is empty. A new feed skips the events before `started_at_ms`.
+    /// Reads the rest of the log, because an urgent event can follow any number of others. A new feed
+    /// skips the events before `started_at_ms`. Returns the number of events that the queue dropped.
     pub(super) async fn fill(
         &mut self,
         service: &Service,
         meta: &Meta,
         started_at_ms: u64,
-    ) -> Result<()> {
+    ) -> Result<usize> {
         let recorded = self.recorded(meta);
-        self.queue.retain(|event| event.position >= recorded);
-        if !self.queue.is_empty() {
-            return Ok(());
+        // Another leader has continued, possibly into the middle of a merged event.
+        if recorded > self.position() {
+            self.queue = Queue::default();
+            self.next = recorded;
         }
-        let (log, from, restored) =
-            (self.log.clone(), self.next.max(recorded), meta.restored_revision);
-        let read = move |view: &_, _| match log {
-            // The cluster that a backup came from has already sent the events in that backup.
-            Log::Changes => event::read_page(view, from.max(restored + 1)),
-            Log::Audit(groups) => {
-                audited::read_page(view, from, started_at_ms.saturating_sub(AGE_MS_MAX), &groups)
+        let mut dropped = 0;
+        for _ in 0..PAGES_PER_ROUND {
+            let (log, from, restored) = (self.log.clone(), self.next, meta.restored_revision);
+            let read = move |view: &_, _| match log {
+                // The cluster that a backup came from has already sent the events in that backup.
+                Log::Changes => event::read_page(view, from.max(restored + 1)),
+                Log::Audit(groups) => audited::read_page(
+                    view,
+                    from,
+                    started_at_ms.saturating_sub(AGE_MS_MAX),
+                    &groups,
+                ),
+            };
+            let (mut events, next) = service.on_view(&service.as_system(), read).await?;
+            self.next = next;
+            events.retain(|event| recorded > 0 || event.time_ms >= started_at_ms);
+            if !events.is_empty() {
+                dropped += self.queue.extend(events);
             }
-        };
-        (self.queue, self.next) = service.on_view(&service.as_system(), read).await?;
-        self.queue.retain(|event| recorded > 0 || event.time_ms >= started_at_ms);
-        Ok(())
+            if !self.has_unread(meta) {
+                break;
+            }
+        }
+        Ok(dropped)
     }
 
     /// Replicates the position. Deliveries continue if this fails, for example on a full disk.

@@ -1,7 +1,7 @@
 //! Sends webhook notifications for the steps of proposals, and for selected audit events.
 //!
 //! The change log and the audit log are the queues, so writes never wait for the receiver. The leader
-//! reads each log, sends its events in order, and replicates its position. The next leader continues
+//! reads each log, sends its events (see [`queue`] for the order), and replicates its position. The next leader continues
 //! from there. If leadership changes between a delivery and that update, the event is sent again with
 //! the same ID.
 
@@ -9,6 +9,7 @@ mod audited;
 mod event;
 mod feed;
 mod message;
+mod queue;
 mod webhook;
 
 use std::time::{Duration, Instant};
@@ -29,7 +30,8 @@ pub use webhook::Webhook;
 /// Slack accepts about one message per second.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// Older events are dropped, which bounds both the retries and the backlog after an outage.
+/// Older events are dropped unless the receiver is working through them. This bounds both the retries
+/// and the backlog after an outage.
 const AGE_MS_MAX: u64 = 3_600_000;
 
 /// The state of deliveries on this node.
@@ -39,6 +41,8 @@ pub struct Notifier {
     started_at: Instant,
     feeds: Vec<Feed>,
     backoff: Duration,
+    /// When the receiver last accepted an event.
+    delivered_at_ms: Option<u64>,
 }
 
 impl Notifier {
@@ -52,7 +56,13 @@ impl Notifier {
         let changes = groups.iter().any(is_proposals).then_some(Log::Changes);
         let audit = (!groups.iter().all(is_proposals)).then(|| Log::Audit(groups.to_vec()));
         let feeds = changes.into_iter().chain(audit).map(Feed::new).collect();
-        Self { webhook, started_at: Instant::now(), feeds, backoff: Duration::ZERO }
+        Self {
+            webhook,
+            started_at: Instant::now(),
+            feeds,
+            backoff: Duration::ZERO,
+            delivered_at_ms: None,
+        }
     }
 
     pub async fn run(mut self, service: Service, closing: CancellationToken) {
@@ -84,39 +94,74 @@ impl Notifier {
             return Ok(ROUND_INTERVAL);
         }
         let started_at_ms = time_at(self.started_at, service.now_ms());
+        let is_delivering = self.delivered_at_ms.is_some_and(|at_ms| {
+            Duration::from_millis(now_ms.saturating_sub(at_ms)) <= BACKOFF_MAX
+        });
         for feed in &mut self.feeds {
-            feed.fill(service, &meta, started_at_ms).await?;
-            let (position, is_skipping) =
-                (feed.position(), feed.queue.is_empty() && feed.has_unread(&meta));
-            drop_expired(feed, service, now_ms);
+            let overflowed = feed.fill(service, &meta, started_at_ms).await?;
+            let position = feed.position();
+            let is_skipping = feed.queue.is_empty() && feed.has_unread(&meta);
+            count_dropped(
+                service,
+                overflowed,
+                "dropping notifications that don't fit into the queue",
+            );
+            if !is_delivering {
+                let expired = feed.queue.expire(now_ms.saturating_sub(AGE_MS_MAX));
+                count_dropped(
+                    service,
+                    expired,
+                    "dropping notifications that were not delivered within an hour",
+                );
+            }
             if !is_skipping && (feed.recorded(&meta) == 0 || feed.position() > position) {
                 feed.record_position(service, &meta).await;
             }
         }
-        let times = self.feeds.iter().map(|feed| feed.queue.front().map(|event| event.time_ms));
-        let Some((_, index)) = times.zip(0..).filter(|(time_ms, _)| time_ms.is_some()).min() else {
+        let Some((feed, index)) = self.next_event() else {
             let has_unread = self.feeds.iter().any(|feed| feed.has_unread(&meta));
             return Ok(if has_unread { Duration::ZERO } else { ROUND_INTERVAL });
         };
-        let position = self.feeds[index].position();
-        let delay = self.deliver_next(service, index).await;
-        if self.feeds[index].position() > position {
-            self.feeds[index].record_position(service, &meta).await;
+        let position = self.feeds[feed].position();
+        let delay = self.deliver(service, feed, index, now_ms).await;
+        if self.feeds[feed].position() > position {
+            self.feeds[feed].record_position(service, &meta).await;
         }
         Ok(delay)
     }
 
-    async fn deliver_next(&mut self, service: &Service, feed: usize) -> Duration {
+    /// Returns the feed of the event to send, and the event's index in its queue.
+    fn next_event(&self) -> Option<(usize, usize)> {
+        let has_backlog = self.feeds.iter().any(|feed| feed.queue.has_backlog());
+        let candidates = self.feeds.iter().enumerate().filter_map(|(number, feed)| {
+            let (index, event) = feed.queue.next(has_backlog)?;
+            let can_wait = has_backlog && event.is_routine();
+            Some((can_wait, event.time_ms, number, index))
+        });
+        candidates.min().map(|(_, _, number, index)| (number, index))
+    }
+
+    /// Makes one attempt, and returns the delay until the next one.
+    async fn deliver(
+        &mut self,
+        service: &Service,
+        feed: usize,
+        index: usize,
+        now_ms: u64,
+    ) -> Duration {
         let queue = &mut self.feeds[feed].queue;
-        let Some(event) = queue.front() else { return ROUND_INTERVAL };
+        let Some(event) = queue.attempt(index) else { return ROUND_INTERVAL };
         let metrics = &service.metrics().webhook;
         match self.webhook.send(event, service.now_ms()).await {
-            Ok(()) => metrics.delivered.inc(),
+            Ok(()) => {
+                metrics.delivered.inc();
+                self.delivered_at_ms = Some(now_ms);
+            }
             Err(failure) => {
                 metrics.failed.inc();
                 let retrying = failure.retry_after.is_some();
                 tracing::warn!(
-                    id = event.id,
+                    id = event.id(),
                     retrying,
                     reason = failure.reason,
                     "failed to send a webhook notification"
@@ -129,18 +174,15 @@ impl Notifier {
                 metrics.dropped.inc();
             }
         }
-        queue.pop_front();
+        queue.remove(index);
         self.backoff = Duration::ZERO;
         ROUND_INTERVAL
     }
 }
 
-fn drop_expired(feed: &mut Feed, service: &Service, now_ms: u64) {
-    let queued = feed.queue.len();
-    feed.queue.retain(|event| now_ms.saturating_sub(event.time_ms) <= AGE_MS_MAX);
-    let count = queued - feed.queue.len();
+fn count_dropped(service: &Service, count: usize, message: &str) {
     if count > 0 {
         service.metrics().webhook.dropped.inc_by(count as u64);
-        tracing::warn!(count, "dropping notifications that were not delivered within an hour");
+        tracing::warn!(count, "{message}");
     }
 }

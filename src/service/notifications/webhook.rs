@@ -52,9 +52,9 @@ impl Webhook {
         let request = Request::post(url)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, "llm-config-manager")
-            .header("webhook-id", &event.id)
+            .header("webhook-id", &event.id())
             .header("webhook-timestamp", timestamp)
-            .header("webhook-signature", signature(&key, &event.id, timestamp, &body))
+            .header("webhook-signature", signature(&key, &event.id(), timestamp, &body))
             .body(body.into())
             .map_err(|error| error.to_string())?;
         let response = tokio::time::timeout(TIMEOUT, client.request(request))

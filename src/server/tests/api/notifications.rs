@@ -1,5 +1,6 @@
 //! Tests proposal notifications. The tests run the notifier's rounds themselves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -300,4 +301,80 @@ async fn protected_environments_have_their_own_event_group() {
         assert_eq!(column(&messages, "event"), [event; 3]);
         assert_eq!(column(&column(&messages, "change").into(), "revision"), revisions);
     }
+}
+
+/// Returns a node and a notifier that has started, with a backlog of 300 writes to 150 production keys.
+async fn with_backlog(receiver: &Receiver) -> (SingleNode, Notifier) {
+    let node = single_node_with(|options| options.tuning.change_log_entries_max = Some(50)).await;
+    node.wait_until_upgraded().await;
+    let mut notifier = busy_notifier(receiver);
+    assert_eq!(receiver.collect(&mut notifier, &node, 200).await, json!([]));
+    for number in 0..300 {
+        let write =
+            json!({"env": "production", "value": number, "comment": format!("job {number}")});
+        assert!(
+            node.put(&format!("/api/v1/configs/busy/k{}", number / 2), write)
+                .await
+                .status
+                .is_success()
+        );
+    }
+    (node, notifier)
+}
+
+fn busy_notifier(receiver: &Receiver) -> Notifier {
+    use WebhookEvents::{Bypasses, Production, Proposals};
+    Notifier::with_events(receiver.webhook(), &[Proposals, Bypasses, Production])
+}
+
+fn announced_keys(messages: &Value) -> BTreeSet<String> {
+    let changes =
+        column(messages, "change").into_iter().filter(|change| change["namespace"] == "busy");
+    changes
+        .flat_map(|change| change["keys"].as_array().unwrap().clone())
+        .map(|key| key.to_string())
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_is_merged_and_delays_no_bypass_or_proposal() {
+    let receiver = Receiver::start().await;
+    let (node, mut notifier) = with_backlog(&receiver).await;
+    // Events for different namespaces can't be merged.
+    for number in 0..8 {
+        node.create(&format!("tenant-{number}/k"), "production", json!(1)).await;
+    }
+    node.put("/api/v1/policies/pay?env=staging", json!({})).await.expect(204);
+    let headers = [("content-type", "application/json"), ("x-config-bypass", "incident")];
+    let body = json!({"env": "staging", "value": 1}).to_string();
+    node.call(request(Method::PUT, "/api/v1/configs/pay/k", &headers, &body)).await.expect(201);
+    propose(&node, "please review").await;
+
+    let messages = receiver.collect(&mut notifier, &node, 200).await;
+    assert_eq!(
+        column(&messages, "event")[..3],
+        ["policy.bypassed", "proposal.created", "production.changed"]
+    );
+    has(&messages[2]["change"], json!({"key_count": 100, "revision": 200, "reason": "job 199"}));
+    assert_eq!(announced_keys(&messages).len(), 150);
+    let rest = receiver.collect(&mut notifier, &node, 200).await;
+    assert_eq!(column(&column(&rest, "change").into(), "namespace"), ["tenant-6", "tenant-7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn merged_event_has_the_same_id_only_with_the_same_keys() {
+    let receiver = Receiver::start().await;
+    let (node, mut notifier) = with_backlog(&receiver).await;
+    notifier.run_round(&node.service, wall_clock_ms()).await.unwrap();
+    let failed = receiver.collect(&mut notifier, &node, 500).await;
+    for number in 150..160 {
+        node.create(&format!("busy/k{number}"), "production", json!(1)).await;
+    }
+    let retried = receiver.collect(&mut notifier, &node, 500).await;
+    assert_eq!(retried[0], failed[1]);
+
+    // The next leader merges the later writes into the undelivered event.
+    let next = receiver.collect(&mut busy_notifier(&receiver), &node, 200).await;
+    assert_ne!(next[0]["id"], failed[1]["id"]);
+    assert_eq!(announced_keys(&json!([failed[0], next[0]])).len(), 160);
 }
