@@ -321,6 +321,10 @@ class Wait(Action):
     """Lets the duration of one timed rollout step pass."""
 
 
+class Overflow(Action):
+    """Writes to the namespace `NEIGHBOR` until every earlier revision has left the change log."""
+
+
 class Restart(Action):
     pass
 

@@ -13,6 +13,7 @@ from urllib.error import HTTPError
 import actions as a
 import audit
 import clients
+import neighbor
 import observe
 import previews
 import repeats
@@ -61,6 +62,8 @@ class Checker(ExitStack):
         # Whether each API key was a secret when it was first written. A copy of a plaintext is already public.
         self.secrecy: dict[str, bool] = {}
         self.proposal_scopes: dict[str, tuple[str, str]] = {}
+        # The oldest revision in the backup from which a watch could start.
+        self.backup_watch_start = 1
         # Once the product's state differs from the model's, later checks mean nothing.
         self.has_diverged = False
 
@@ -210,6 +213,9 @@ class Checker(ExitStack):
         yield from (self.violation(*fault) for fault in check_false_conflicts(attempt))
         if attempt.notices is not None and attempt.skipped_secrets().keys() != expected.changes.kept_secrets:
             yield self.violation(4, "the plan skipped the wrong secrets", str(attempt.notices))
+        if incomplete := attempt.notices_about("incomplete"):
+            yield self.violation(23, "the plan says that history was removed", str(incomplete))
+        past = self.read_past() if isinstance(action, a.Overflow) else None
 
         traces = repeats.traces(self.deployment) if repeats.is_repeat(self.state, action) else None
         response = self.run_action(offered.pop(action.via))
@@ -219,7 +225,11 @@ class Checker(ExitStack):
             attempt.stderr = response.stderr
         if last_revision is not None:
             yield from self.check_jump(last_revision)
+        if past is not None:
+            yield from (self.violation(*fault) for fault in neighbor.check_past(past, self.read_past()))
         succeeded = response.returncode == 0
+        if succeeded and isinstance(action, a.History) and neighbor.is_incomplete(action, response):
+            yield self.violation(23, "says that history was removed")
         if succeeded and isinstance(action, a.Plan | a.History):
             shown[previews.check_saved_plan if isinstance(action, a.Plan) else previews.check_history] = response
         if "OUTCOME_UNKNOWN" in self.output:
@@ -244,6 +254,10 @@ class Checker(ExitStack):
         if succeeded:
             self.state = expected.after
             self.proposal_scopes |= {title: proposal.write.scope for title, proposal in self.state.proposals.items()}
+            if isinstance(action, a.Backup):
+                # Continue from the previous start. After a restore, a rejection only reports the jump.
+                oldest = self.deployment.oldest_watchable_revision(self.backup_watch_start)
+                self.backup_watch_start = max(self.backup_watch_start, oldest)
             if self.may_trigger_pause(action):
                 self.deployment.await_scheduler()
         if not self.has_diverged:
@@ -311,8 +325,11 @@ class Checker(ExitStack):
             state.jumps += ((jump, {place: len(versions) for place, versions in state.history.items()}),)
         else:
             yield self.violation(8, "reuses revisions", f"watches resume after {jump}, but {last_revision} was issued")
-        if self.deployment.oldest_watchable_revision(1) > jump > 0:
+        if self.deployment.oldest_watchable_revision(self.backup_watch_start) > jump > 0:
             yield self.violation(8, "rejects a watch from a revision in the backup")
+
+    def read_past(self) -> observe.Facts:
+        return neighbor.read_past(self.deployment, self.state, self.proposal_scopes)
 
     def store_differences(self, state: State) -> observe.Differences:
         return observe.differences(observe.expected_store(state), observe.actual_store(self.deployment))
@@ -322,6 +339,8 @@ class Checker(ExitStack):
             return
         kinds = {fact[0] for fact in found}
         match self.expected.action:
+            case a.Overflow():
+                guarantee = 23
             case _ if kinds == {"secrecy"}:
                 guarantee = 3
             case a.Approve(title) if title in state.proposals:

@@ -22,11 +22,17 @@ from issuer import issuer_options, jwt
 from launcher import private_file, until
 from llm_config import Client, LiveConfig, Options
 from workloads import Workloads
-from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE, TOKEN_USER, WORKER, Place
+from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, NEIGHBOR, PEOPLE, TOKEN_USER, WORKER, Place
 
 from features import tracks_silent_clients
 
 SHELL = Path(__file__).with_name("shell.sh")
+# The size of a debug server's change log. Other servers ignore the variable, and keep 100,000 entries.
+CHANGE_LOG_ENTRIES = 300
+# The sizes of the neighbor's transactions. A debug server must apply the larger one within its request timeout.
+SMALL_BATCH, LARGE_BATCH = 100, 2000
+# Overflowing a change log of the full size takes up to a minute, and longer on a busy machine.
+OVERFLOW_TIMEOUT = 600
 logging.getLogger("llm_config").setLevel(logging.CRITICAL)
 
 
@@ -50,6 +56,8 @@ class Deployment:
         self.rejections: dict[str, set[Place]] = {}
         self.minutes_ahead = 0
         self.worker_id = ""
+        # Whether an overflow has shown that the server ignores `CHANGE_LOG_ENTRIES`.
+        self.has_full_size_log = False
         operator = self.serve(stack)
         options = [
             *issuer_options(directory),
@@ -59,8 +67,13 @@ class Deployment:
         ]
         # Only `wait` makes timed steps due, so they never race with an action.
         (directory / "clock").write_bytes(bytes(4096))
-        clock = {"LD_PRELOAD": os.environ["CLOCK_SHIM"], "LCJL_SHIM": str(directory / "clock")}
-        self.cluster = stack.enter_context(launcher.Cluster(directory, *options, count=1, auth=True, variables=clock))
+        variables = {
+            "LD_PRELOAD": os.environ["CLOCK_SHIM"],
+            "LCJL_SHIM": str(directory / "clock"),
+            "LLM_CONFIG_TEST_CHANGE_LOG_ENTRIES": str(CHANGE_LOG_ENTRIES),
+        }
+        cluster = launcher.Cluster(directory, *options, count=1, auth=True, variables=variables)
+        self.cluster = stack.enter_context(cluster)
         self.node = self.cluster.nodes[0]
         self.connection = stack.enter_context(closing(HTTPConnection(self.node.address, timeout=launcher.TIMEOUT)))
         self.variables = launcher.clean_environment() | {
@@ -149,6 +162,8 @@ class Deployment:
             return "" if self.send_late_report() == HTTPStatus.UNAUTHORIZED else None
         if operation == "wait":
             self.wait()
+        elif operation == "overflow":
+            self.overflow()
         elif operation == "job":
             self.workloads.run_job(*arguments)
         elif operation == "deploy-token":
@@ -188,6 +203,23 @@ class Deployment:
             connection.request("GET", f"/api/v1/watch?from_revision={requested}", headers=headers)
             response = connection.getresponse()
             return 1 if response.status == 200 else int(json.load(response)["oldest_revision"])
+
+    def overflow(self) -> None:
+        """Writes to the neighbor's namespace until all earlier revisions have left the change log."""
+
+        def write(count: int) -> int:
+            # Reusing the keys keeps the store small.
+            sets = [{"op": "set", "namespace": NEIGHBOR, "key": f"n{number}", "value": 0} for number in range(count)]
+            return int(self.call("POST", "txn", {"success": sets})["revision"])
+
+        # A watch is rejected as soon as a part of its revision is evicted, so wait for the neighbor's own revision.
+        first_revision = write(SMALL_BATCH)
+        written = SMALL_BATCH
+        while self.oldest_watchable_revision(first_revision) <= first_revision:
+            self.has_full_size_log |= written > 2 * CHANGE_LOG_ENTRIES
+            count = LARGE_BATCH if self.has_full_size_log else SMALL_BATCH
+            write(count)
+            written += count
 
     def wait(self) -> None:
         """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""
@@ -283,7 +315,7 @@ class Deployment:
             input="",
             text=True,
             capture_output=True,
-            timeout=launcher.TIMEOUT,
+            timeout=OVERFLOW_TIMEOUT if command == "operate overflow" else launcher.TIMEOUT,
         )
 
     def items(self, path: str) -> list[Any]:

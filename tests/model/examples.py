@@ -1,14 +1,24 @@
-"""Sequences that every run checks, because a few seeds rarely contain them. Every action must succeed."""
+"""Sequences that every run checks, because a few seeds rarely contain them."""
+
+from typing import NamedTuple
 
 import actions as a
-from world import API_KEY, FILLER, LIMIT, Place
+from world import API_KEY, FILLER, LIMIT, PROMPT, Place, prompt
+
+
+class Rejected(NamedTuple):
+    """An action that must fail. All others must succeed."""
+
+    action: a.Action
+
 
 SHOP = Place("shop", "production", LIMIT)
 ACME = Place("acme", "production", LIMIT)
 STAGING = Place("shop", "staging", LIMIT)
 SECRET = Place("shop", "production", API_KEY)
+CANARY = Place("shop", "production", PROMPT)
 
-EXAMPLES: dict[str, list[a.Action]] = {
+EXAMPLES: dict[str, list[a.Action | Rejected]] = {
     "large transactions, schemas and timed promotions": [
         a.Set(STAGING, 1),
         a.Protect("shop", 1),
@@ -88,5 +98,57 @@ EXAMPLES: dict[str, list[a.Action]] = {
         a.Set(SECRET, "value.002", True, by="ben", propose="P1"),
         a.Approve("P1", by="ada"),
         a.Set(SECRET._replace(environment="base"), "value.003", preview=True),
+    ],
+    "conflicts after an overflow": [
+        # Production inherits a value, so reverting the promotion deletes its override.
+        a.Set(SHOP._replace(environment="base"), 1),
+        a.Set(STAGING, 2),
+        a.PromoteFrom(SHOP[:2], "staging", (LIMIT,), accept_routine=True),
+        a.Revert(SHOP, 1),
+        # The canary of a second staging value is aborted.
+        a.Set(CANARY._replace(environment="base"), prompt("1: {{question}}")),
+        a.Set(CANARY._replace(environment="staging"), prompt("2: {{question}}")),
+        a.Start(CANARY, prompt("2: {{question}}")),
+        a.Abort(CANARY),
+        # A third key is deleted from production.
+        a.Set(ACME._replace(environment="staging"), 3),
+        a.PromoteFrom(ACME[:2], "staging", accept_routine=True),
+        a.Delete(ACME),
+        a.Overflow(),
+        Rejected(a.PromoteFrom(SHOP[:2], "staging", (LIMIT,), accept_routine=True)),
+        Rejected(a.PromoteFrom(SHOP[:2], "staging", (PROMPT,), accept_routine=True)),
+        Rejected(a.PromoteFrom(ACME[:2], "staging", accept_routine=True)),
+        a.PromoteFrom(SHOP[:2], "staging", accept_routine=True, force=True, preview=True),
+        a.Rollback(ACME, 1),
+    ],
+    "a deleted secret after an overflow": [
+        a.Set(SECRET, "value.001", True),
+        a.Delete(SECRET),
+        a.Overflow(),
+        a.Backup(),
+        a.Set(SECRET, "value.002"),
+        # The backup has the deleted secret too, although its change log doesn't.
+        a.Restore(),
+        a.Set(SECRET, "value.003", via="http"),
+        a.Delete(SECRET),
+        a.Overflow(),
+        a.Erase(SECRET),
+        Rejected(a.Rollback(SECRET, 1)),
+        a.Set(SECRET, "value.004"),
+    ],
+    "reverts after a finished canary and an overflow": [
+        a.Set(SHOP, 1),
+        a.Set(CANARY, prompt("1: {{question}}")),
+        a.Start(CANARY, prompt("2: {{question}}"), by="ci", propose="P1"),
+        a.Approve("P1", by="ada"),
+        a.Promote(CANARY),
+        a.Import(SHOP[:2], {LIMIT: 2, PROMPT: prompt("3: {{question}}")}),
+        a.Overflow(),
+        a.History(SHOP[:2]),
+        a.Revert(SHOP, 2, preview=True),
+        a.Import(SHOP[:2], {LIMIT: 3, PROMPT: prompt("4: {{question}}")}),
+        a.Overflow(),
+        a.RevertTo(SHOP[:2], CANARY, 2, preview=True),
+        a.History(SHOP[:2], via="http"),
     ],
 }

@@ -35,7 +35,7 @@ def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]])
     """`scopes` has the namespace and environment of each proposal."""
     action = numbered(action, state)
     match action:
-        case a.Wait() | a.Restart() | a.Restore():
+        case a.Wait() | a.Overflow() | a.Restart() | a.Restore():
             return {"operator": f"operate {verb(action)}"}
         case a.LateReport():
             return {"operator": "operate late-report"}

@@ -46,10 +46,21 @@ STEPS = 40
 # Every sequence has a backup, a restart and a restore. The last two come late, because they rule out `Wait`.
 BACKUP_STEPS = range(15, 28)
 OUTAGE_STEPS = range(28, 36)
+# The neighbor overflows the change log after one in this many actions. It does so more often after a removal.
+OVERFLOW_ODDS = 60
+OVERFLOW_ODDS_AFTER_REMOVAL = 5
 CALLERS = [caller for caller in GRANTS if caller not in (*MONITORS, *CHECKS)]
 NAMED_USERS = [user for user in USERS if user]
 INTERFACES = ("cli", "http", "console")
 PLANNABLE = (a.Set, a.Delete, a.Txn, a.Rollback, a.PromoteFrom, a.Revert, a.RevertTo)
+
+
+def has_removed(action: a.Action, before: State, after: State) -> bool:
+    """Returns whether an action undid a write, ended a rollout or deleted an entry."""
+    is_undone = isinstance(action, a.UNDOING) and len(after.revisions) > len(before.revisions)
+    is_ended = any(place not in after.rollouts for place in before.rollouts)
+    is_deleted = any(before.stored(place) and not after.stored(place) for place in before.history)
+    return is_undone or is_ended or is_deleted
 
 
 class Machine(RuleBasedStateMachine):
@@ -99,6 +110,15 @@ class Machine(RuleBasedStateMachine):
         return self.pick(earlier) if earlier and self.one_in(4) else self.value(key)
 
     def run(self, action: a.Action) -> None:
+        """Checks an action, and sometimes lets the neighbor act before the next one."""
+        before = self.state
+        self.check(action)
+        odds = OVERFLOW_ODDS_AFTER_REMOVAL if has_removed(action, before, self.state) else OVERFLOW_ODDS
+        # A change log of the full size is slow to overflow, so a sequence does that only once.
+        if is_after_0_5() and self.one_in(odds) and not self.checker.deployment.has_full_size_log:
+            self.check(a.Overflow())
+
+    def check(self, action: a.Action) -> None:
         for violation in self.checker.step(action):
             self.report(self.checker, violation)
 

@@ -18,7 +18,7 @@ import actions as a
 import hypothesis
 from checker import COUNTS, Checker, Violation, replay
 from deployment import SHELL
-from examples import EXAMPLES
+from examples import EXAMPLES, Rejected
 from hypothesis.errors import Flaky
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
@@ -138,16 +138,25 @@ def check_known_failures() -> list[str]:
     return errors
 
 
-def check_examples() -> list[str]:
+def check_example(name: str) -> list[str]:
     errors = []
-    with ThreadPoolExecutor(3) as pool:
-        results = list(pool.map(replay, EXAMPLES.values()))
-    for (name, sequence), (checker, violations) in zip(EXAMPLES.items(), results, strict=True):
-        errors += [f'the example "{name}" violates {found.title}\n{found.details}' for found in violations]
-        has_failed = any(command.endswith("# fails") for command in checker.transcript)
-        if not violations and (has_failed or len(checker.actions) < len(sequence)):
-            errors.append(f'the example "{name}" has an action that failed or was skipped')
+    with Checker() as checker:
+        for step in EXAMPLES[name]:
+            action = step.action if isinstance(step, Rejected) else step
+            start = len(checker.transcript)
+            violations = checker.step(action)
+            errors += [f'the example "{name}" violates {found.title}\n{found.details}' for found in violations]
+            commands = checker.transcript[start:]
+            has_failed = any(command.endswith("# fails") for command in commands)
+            if not errors and (not commands or has_failed != isinstance(step, Rejected)):
+                result = "failed" if has_failed else "succeeded" if commands else "was skipped"
+                errors.append(f'in the example "{name}", {action} {result}')
     return errors
+
+
+def check_examples() -> list[str]:
+    with ThreadPoolExecutor(3) as pool:
+        return [error for errors in pool.map(check_example, EXAMPLES) for error in errors]
 
 
 def print_counts(counts: Counts) -> list[str]:
@@ -159,6 +168,8 @@ def print_counts(counts: Counts) -> list[str]:
         kinds = [kind for kind in kinds if not issubclass(kind, a.AccessAction)]
     if not can_forget_checks():
         kinds.remove(a.ForgetCheck)
+    if not is_after_0_5():
+        kinds.remove(a.Overflow)
     print(f"\n{'ACTION':12} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):

@@ -152,6 +152,10 @@ class Expectation:
                 after.departures.clear()
                 if before.lockout:
                     after.lockout = Lockout(before.lockout.basis, may_be_forgotten=True)
+            case a.Overflow():
+                # Guarantee 23: nothing changes. The state doesn't count the neighbor's revisions, because actions
+                # identify a revision by a version that it wrote.
+                pass
             case a.ClientAction():
                 self.perform_client_action(action)
 

@@ -122,6 +122,9 @@ class Properties:
     def check_success(self, attempt: Attempt) -> Faults:
         """Observes the result of an action that succeeded."""
         action = attempt.action
+        # A write that is repeated after the neighbor's writes is still a repetition.
+        if isinstance(action, a.Overflow):
+            return
         previous, self.last_success = self.last_success, action
         match action:
             case a.Backup():

@@ -40,6 +40,7 @@ filler_operations() { seq -s , -f '{"op":"set","namespace":"'"$1"'","env":"'"$2"
 
 # Usage: operate OPERATION
 #   restart, restore, wait, late-report   Performs the action of that name.
+#   overflow                              Writes to another namespace until all earlier revisions are compacted.
 #   job/NAMESPACE/ENV/USER                Runs a job with job.token.
 #   deploy-token                          Passes the token in worker.json to the worker.
 #   reports                               Waits until all applications but the worker have reported the latest change.

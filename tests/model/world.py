@@ -38,6 +38,8 @@ WORKER = ("shop", "production")
 PARTNER = ("acme", "production")
 # The namespace of the entries that only make a transaction large.
 FILLER = "filler"
+# The namespace of another team, whose writes overflow the change log.
+NEIGHBOR = "neighbor"
 MASK = "********"
 REASON = "incident"
 SECRET_SCHEMA = {"type": "string"}
