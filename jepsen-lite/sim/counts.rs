@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{array, fs};
 
-use llm_config_domain::{Address, Command, Details, JsonValue, Operation, Origin, Set};
+use llm_config_domain::limits::HISTORY_LIMIT_DEFAULT;
+use llm_config_domain::{Address, Command, Details, JsonValue, Operation, Origin, Set, query};
 use llm_config_replica::Tuning;
 
 use crate::cluster::Cluster;
@@ -60,11 +61,13 @@ pub fn run(update: bool) -> Result<ExitCode, String> {
         cluster.set_delay(Duration::from_millis(delay_ms));
         let idle = measure(&mut cluster, Load { puts: 0, ..LONE })?;
         for load in LOADS {
-            let busy = measure(&mut cluster, load)?;
-            let per_put = array::from_fn(|column| (busy[column] - idle[column]) / load.puts as f64);
-            rows.push((format!("{}-{network}", load.name), per_put));
+            rows.push((format!("{}-{network}", load.name), per_put(&mut cluster, load, idle)?));
         }
     }
+    cluster.set_delay(Duration::from_millis(NETWORKS[0].1));
+    age(&mut cluster)?;
+    let idle = measure(&mut cluster, Load { puts: 0, ..LONE })?;
+    rows.push(("old-burst-near".to_owned(), per_put(&mut cluster, BURST, idle)?));
     let table = format_table(&rows);
     print!("{table}");
     if update {
@@ -96,6 +99,7 @@ fn start() -> Result<Cluster, String> {
         latency_ms: (1, 1),
         disk_us: (FSYNC_US, FSYNC_US),
         tuning,
+        history_limit: HISTORY_LIMIT_DEFAULT,
         ..Plan::of(SEED, None)
     };
     let mut cluster = Cluster::new(&plan);
@@ -104,6 +108,31 @@ fn start() -> Result<Cluster, String> {
     }
     measure(&mut cluster, Load { is_forwarded: true, ..LONE })?;
     Ok(cluster)
+}
+
+/// Lowers the change log's limit until the log is full. The earlier loads have filled every history.
+fn age(cluster: &mut Cluster) -> Result<(), String> {
+    let command = Command::new("client", Operation::LimitChangeLog(KEYS * HISTORY_LIMIT_DEFAULT));
+    let request = Request::Write(Box::new(command));
+    let timeout = Duration::from_millis(TIMEOUT_MS);
+    cluster.submit(1, Submission { number: cluster.tick, request, timeout });
+    for _ in 0..WINDOW_MS {
+        cluster.step()?;
+        drop(cluster.responses());
+    }
+    measure(cluster, BURST)?;
+    let replica = cluster.replica(1).ok_or("node 1 is not running")?;
+    let meta = query::meta(&replica.view()).map_err(|error| error.to_string())?;
+    // Only then does every evicted change remove a version.
+    if meta.oldest_revision <= KEYS * HISTORY_LIMIT_DEFAULT {
+        return Err(format!("the change log still starts at revision {}", meta.oldest_revision));
+    }
+    Ok(())
+}
+
+fn per_put(cluster: &mut Cluster, load: Load, idle: Counts) -> Result<Counts, String> {
+    let busy = measure(cluster, load)?;
+    Ok(array::from_fn(|column| (busy[column] - idle[column]) / load.puts as f64))
 }
 
 /// Runs a load for one window, and returns the totals.

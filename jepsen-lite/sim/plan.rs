@@ -80,6 +80,7 @@ pub struct Plan {
     pub latency_ms: (u64, u64),
     pub disk_us: (u64, u64),
     pub tuning: Tuning,
+    pub history_limit: u64,
     pub clients: u64,
     pub keys: u64,
     /// Maximum time a client waits between requests.
@@ -122,6 +123,7 @@ impl Plan {
             joiners: if rates[&Fault::Members] > 0 { 2 } else { 0 },
             latency_ms: latency,
             disk_us: (100, [500, 2_000, 8_000][pick(rng, 3)]),
+            history_limit: 10_000,
             tuning: Tuning {
                 heartbeat_interval: Duration::from_millis(heartbeat),
                 election_timeout_min: Duration::from_millis(election),
