@@ -250,6 +250,9 @@ impl Cluster {
         command.args(["--initial-advertise-peer-urls", &peer_url((index, node))]);
         // This is the default since etcd 3.6. The older default doubles etcd's memory usage.
         command.args(["--snapshot-count", "10000"]);
+        // Progress notifications are etcd's bookmarks.
+        let interval = format!("{}ms", crate::idle_watchers::BOOKMARK_INTERVAL.as_millis());
+        command.args(["--experimental-watch-progress-notify-interval", &interval]);
         command.arg("--data-dir").arg(&node.data_dir).args(&node.extra_args);
         Ok(command)
     }

@@ -289,9 +289,31 @@ pub async fn run(
 
 /// Writes every key once.
 pub async fn preload(system: System, nodes: &[Remote], scale: Scale) -> anyhow::Result<()> {
-    let links = connect(system, nodes, PRELOAD_IN_FLIGHT).await?;
-    stream::iter((0..scale.keys).zip(links.iter().cycle()).map(Ok))
-        .try_for_each_concurrent(PRELOAD_IN_FLIGHT, |(key, link)| {
+    write_in_turn(system, nodes, scale, scale.keys, PRELOAD_IN_FLIGHT).await
+}
+
+/// Makes a store old. The concurrency is high, so that this is quick on a distant cluster too.
+pub async fn age(
+    system: System,
+    leader: &Remote,
+    scale: Scale,
+    writes: usize,
+) -> anyhow::Result<()> {
+    const IN_FLIGHT: usize = 512;
+    write_in_turn(system, std::slice::from_ref(leader), scale, writes, IN_FLIGHT).await
+}
+
+/// Writes one key after another, and starts again after the last one.
+async fn write_in_turn(
+    system: System,
+    nodes: &[Remote],
+    scale: Scale,
+    writes: usize,
+    in_flight: usize,
+) -> anyhow::Result<()> {
+    let links = connect(system, nodes, in_flight).await?;
+    stream::iter((0..scale.keys).cycle().take(writes).zip(links.iter().cycle()).map(Ok))
+        .try_for_each_concurrent(in_flight, |(key, link)| {
             let mut link = link.clone();
             let value = random(&mut rand::rng(), scale.value_bytes());
             async move { link.put(key, value).await.context("failed to preload keys") }

@@ -51,6 +51,9 @@ pub struct Options {
     /// Number of 1 KiB keys for the full-store benchmark
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = positive)]
     store_keys: usize,
+    /// Number of writes that make a store old. The default fills every history, and then the change log
+    #[arg(long, value_name = "N", default_value_t = 210_000)]
+    old_store_writes: usize,
     /// Number of watches for the idle-watchers benchmark
     #[arg(long, value_name = "N", default_value_t = 9000)]
     idle_watchers: usize,

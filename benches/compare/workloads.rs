@@ -23,6 +23,17 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// changes in the machine's speed.
 const TURNS: usize = 5;
 
+/// The headline write rows, which run in an old store like the ones that users have.
+const OLD_STORE_ROWS: [&str; 7] = [
+    "put-1-leader",
+    "put-1-followers",
+    "put-64-all-old",
+    "put-followers-2ms",
+    "put-followers-50ms",
+    CAPACITY,
+    TAIL,
+];
+
 const STEADY_PUT: Load = Load { rate: Some(200), ..PUT };
 const FOLLOWER_PUT: Load = Load { target: Target::Followers, ..STEADY_PUT };
 const FOLLOWER_GET: Load = Load { target: Target::Followers, rate: Some(200), ..GET };
@@ -50,6 +61,7 @@ pub enum Workload {
 impl Workload {
     pub fn all() -> impl Iterator<Item = (&'static str, Self)> {
         LOADS.into_iter().map(|(name, load)| (name, Self::Load(load))).chain([
+            ("put-64-all-old", Self::Load(PUT_ALL)),
             ("put-64-all-tls", Self::Secure(PUT_ALL)),
             ("get-64-http-token", Self::Http(Load { reads: Reads::Cached, ..GET })),
             ("put-leader-2ms", Self::Distant(STEADY_PUT, 2)),
@@ -108,6 +120,10 @@ impl Workload {
         if let Some(load) = self.load() {
             let scale = rows::scale(name, options.scale);
             drive::preload(system, &cluster.addresses(), scale).await?;
+            if OLD_STORE_ROWS.contains(&name) {
+                let leader = &cluster.addresses()[cluster.leader().await?];
+                drive::age(system, leader, scale, options.old_store_writes).await?;
+            }
             if scale.warmup > 0 {
                 self.run(&cluster, system, load, Scale { seconds: scale.warmup, ..scale }).await?;
             }

@@ -70,7 +70,7 @@ impl Link {
 
     pub async fn watch(&self, namespace: &str) -> anyhow::Result<Watch> {
         let (key, range_end) = range(namespace);
-        let create = pb::WatchCreateRequest { key, range_end };
+        let create = pb::WatchCreateRequest { key, range_end, progress_notify: true };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest { request_union: Some(create) };
         // Keep the request stream open, or etcd closes the watch.
