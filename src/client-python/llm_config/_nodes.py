@@ -118,9 +118,13 @@ class Nodes:
             healthy = [n for n in self._nodes if n.suspect_until <= now and n is not avoid]
             present = [node for node in healthy if not node.is_gone] or healthy
             candidates = [node for node in present if not node.learned] or present
-            if candidates:
+            if not candidates:
+                return min(self._nodes, key=lambda node: node.suspect_until)
+            if avoid is None:
                 return candidates[self._cursor % len(candidates)]
-            return min(self._nodes, key=lambda node: node.suspect_until)
+            # The candidates differ with each retry, so an index into them could skip a node forever.
+            start = self._cursor % len(self._nodes)
+            return next(n for n in self._nodes[start:] + self._nodes[:start] if n in candidates)
 
     def pick_for_report(self, previous: Node, has_failed: bool) -> Node:
         """Selects the node for a client report: the previous one, unless it failed or is gone."""
