@@ -240,6 +240,8 @@ class Core:
     def __init__(self, options: Options) -> None:
         self.options = options
         self.nodes = Nodes(options.endpoints, options.tls is not None, options.discovery_interval)
+        #: The endpoints that didn't respond to this client, which may share `nodes` with others.
+        self.silent_endpoints: set[Node] = set()
         has_token = options.token is not None or options.token_file is not None
         self.bearer = Bearer(options.token, options.token_file) if has_token else None
         self._lock = PerProcess(new_lock)
@@ -317,8 +319,15 @@ class Core:
             params["min_revision"] = str(min_revision)
         return params, 0
 
+    def silent(self, node: Node) -> None:
+        """Marks a node as unresponsive."""
+        if not node.learned:
+            self.silent_endpoints.add(node)
+        self.nodes.silent(node)
+
     def responded(self, node: Node, response: Response) -> None:
         """Updates the client state from the response headers."""
+        self.silent_endpoints.discard(node)
         node_id = _number(response.headers.get("x-config-node"))
         leader_id = _number(response.headers.get("x-config-leader"))
         self.nodes.responded(node, node_id, leader_id)
@@ -388,7 +397,7 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
         if failures and sent_at > deadline - ATTEMPT_MIN:
             raise _final_error(request, lost, reason, code)
         to_leader = request.write and core.options.follow_leader
-        node = core.nodes.pick(to_leader, avoid=last)
+        node = core.nodes.pick(to_leader, last, core.silent_endpoints)
         outcome, token = yield from _attempt(core, request, node, deadline, newest)
         if isinstance(outcome, _Success):
             if last is not None and last is not node:
@@ -407,7 +416,7 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
                 # twice, since all reachable nodes have been tried by then.
                 pause = None if node.address in rejected_by else 0.0
                 rejected_by.add(node.address)
-                core.nodes.silent(node)
+                core.silent(node)
             if pause is None:
                 # An earlier attempt may still be applied, so don't report a rejection.
                 if lost:
@@ -527,7 +536,7 @@ def _attempt(
     headers["x-config-timeout-ms"] = str(math.ceil(timeout * 1000))
     reply = yield Send(request.method, url, headers, request.body, timeout, limit)
     if isinstance(reply, Fault):
-        core.nodes.silent(node)
+        core.silent(node)
         reason = reply.message(node.address)
         return (Lost(reason) if reply.sent else Unreachable(reason, reply.cannot_connect)), token
     assert isinstance(reply, Response)
@@ -537,7 +546,7 @@ def _attempt(
         try:
             value = request.decode(reply)
         except ValueError as error:
-            core.nodes.silent(node)
+            core.silent(node)
             return Lost(
                 f"{node.address}: {error}; check that this is the HTTP port of a compatible server"
             ), token
@@ -550,7 +559,7 @@ def _attempt(
     # Avoid a stalled node. It may have lost quorum, and would stall later calls too.
     has_stalled = not isinstance(failure, Final) and time.monotonic() - sent_at > timeout / 2
     if isinstance(failure, Unreachable) or is_foreign_server or has_stalled:
-        core.nodes.silent(node)
+        core.silent(node)
     else:
         core.responded(node, reply)
     return failure, token
@@ -612,7 +621,7 @@ def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:
     if isinstance(reply, Fault):
         # Closing a live config interrupts its request, and its client still uses the node list.
         if not core.closed:
-            core.nodes.silent(node)
+            core.silent(node)
         return None
     assert isinstance(reply, Response)
     failure = classify(reply)

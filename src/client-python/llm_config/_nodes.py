@@ -100,13 +100,19 @@ class Nodes:
         """Returns the addresses of all nodes."""
         return [node.address for node in self.all()]
 
-    def pick(self, prefer_leader: bool, avoid: Node | None = None) -> Node:
+    def pick(
+        self,
+        prefer_leader: bool,
+        avoid: Node | None = None,
+        own_failures: Container[Node] | None = None,
+    ) -> Node:
         """Selects a node for the next attempt.
 
         Returns the leader if it is preferred and healthy, or else the next healthy node, favoring
         configured endpoints. If no node is healthy, returns the one whose backoff expires first.
         `avoid` is the node that just failed, and is only used as a last resort. Replaced nodes are
-        only used if no other node is healthy.
+        only used if no other node is healthy. If several clients share the list, `own_failures` are
+        the endpoints that haven't responded to the calling client.
         """
         now = time.monotonic()
         with self._lock():
@@ -115,9 +121,7 @@ class Nodes:
                 if leader is not None and leader is not avoid:
                     return leader
             self._cursor += 1
-            healthy = [n for n in self._nodes if n.suspect_until <= now and n is not avoid]
-            present = [node for node in healthy if not node.is_gone] or healthy
-            candidates = [node for node in present if not node.learned] or present
+            candidates = self._candidates(avoid, own_failures)
             if not candidates:
                 return min(self._nodes, key=lambda node: node.suspect_until)
             if avoid is None:
@@ -125,6 +129,18 @@ class Nodes:
             # The candidates differ with each retry, so an index into them could skip a node forever.
             start = self._cursor % len(self._nodes)
             return next(n for n in self._nodes[start:] + self._nodes[:start] if n in candidates)
+
+    def _candidates(self, avoid: Node | None, own_failures: Container[Node] | None) -> list[Node]:
+        now = time.monotonic()
+        others = [node for node in self._nodes if node is not avoid]
+        healthy = [node for node in others if node.suspect_until <= now]
+        present = [node for node in healthy if not node.is_gone] or healthy
+        endpoints = [node for node in present if not node.learned]
+        if not endpoints and not self._reaches_members and own_failures is not None:
+            # The endpoint may be a proxy that has only closed another client's watch. Any other
+            # address would then time out.
+            endpoints = [node for node in others if not node.learned and node not in own_failures]
+        return endpoints or present
 
     def pick_for_report(self, previous: Node, has_failed: bool) -> Node:
         """Selects the node for a client report: the previous one, unless it failed or is gone."""

@@ -183,7 +183,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
         auth_error = core.auth_error()
         if auth_error is not None:
             raise auth_error
-        node = core.nodes.pick(False, avoid=last)
+        node = core.nodes.pick(False, last, core.silent_endpoints)
         headers, token = core.headers({**HEADERS, **request.headers})
         timeout = core.options.attempt_timeout
         if deadline is not None:
@@ -209,7 +209,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
                 marks_last = "x-config-cluster" in reply.headers
                 yield from _stream(core, node, request, progress, token, marks_last)
             except _Broken as broken:
-                core.nodes.silent(node)
+                core.silent(node)
                 reason = str(broken)
             if deadline is None and not request.retry_forever:
                 deadline = time.monotonic() + core.options.timeout
@@ -271,7 +271,7 @@ def _handle_open_failure(
     Returns the retry delay and the reason, or raises if the error is not retryable.
     """
     if isinstance(reply, Fault):
-        core.nodes.silent(node)
+        core.silent(node)
         return 0.0, reply.message(node.address)
     assert isinstance(reply, Response)
     failure = classify(reply) or Unreachable(f"{node.address}: response is not an event stream")
@@ -289,7 +289,7 @@ def _handle_open_failure(
         # Cap the delay if another node might be able to serve the watch.
         alone = len(core.nodes.addresses()) == 1 or failure.everywhere
         return (failure.after if alone else min(failure.after, 1.0)), failure.reason
-    core.nodes.silent(node)
+    core.silent(node)
     return 0.0, failure.reason
 
 
