@@ -130,6 +130,11 @@ class Nodes:
             start = self._cursor % len(self._nodes)
             return next(n for n in self._nodes[start:] + self._nodes[:start] if n in candidates)
 
+    def alternatives(self, node: Node) -> list[Node]:
+        """Returns the healthy nodes that `pick` chooses from after `node` has failed."""
+        with self._lock():
+            return self._candidates(node, None)
+
     def _candidates(self, avoid: Node | None, own_failures: Container[Node] | None) -> list[Node]:
         now = time.monotonic()
         others = [node for node in self._nodes if node is not avoid]

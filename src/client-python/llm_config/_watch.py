@@ -174,6 +174,9 @@ def watch(core: Core, request: WatchRequest) -> Watching:
     progress = Progress(request.from_revision)
     deadline: float | None = time.monotonic() + core.options.timeout
     failures, fail_fast = 0, request.fail_fast
+    # The failures that count toward `fail_fast`.
+    counted_failures = 0
+    has_skipped_pause = False
     last: Node | None = None
     failed: set[Node] = set()
     initial_cluster, reason = "", ""
@@ -217,10 +220,20 @@ def watch(core: Core, request: WatchRequest) -> Watching:
             has_lasted = time.monotonic() - opened_at >= core.options.watch_silence
             if has_lasted or progress.mark() != before:
                 failures, fail_fast = 0, False
+            counted_failures += 1
         else:
-            pause, new_reason = _handle_open_failure(core, node, reply, token, failed)
+            pause, new_reason = _handle_open_failure(core, node, reply, token)
             if not (reason and is_cut_short(sent_at, deadline)):
                 reason = new_reason
+            if pause and _can_skip_pause(core, node, reply, failed):
+                pause = 0.0
+                has_skipped_pause = True
+            elif pause and has_skipped_pause:
+                # Start counting at the first pause, or `fail_fast` wouldn't outlast a brief overload.
+                has_skipped_pause = False
+                counted_failures = 1
+            else:
+                counted_failures += 1
         last = node
         failed.add(node)
         core.nodes.attempt_failed()
@@ -229,7 +242,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
         failures += 1
         if deadline is not None and time.monotonic() + pause >= deadline:
             raise NotSent(reason, write=False)
-        if fail_fast and failures >= len(core.nodes.addresses()):
+        if fail_fast and counted_failures >= len(core.nodes.addresses()):
             raise NotSent(reason, write=False)
         yield Sleep(pause)
 
@@ -263,8 +276,16 @@ def _url(core: Core, node: Node, request: WatchRequest, progress: Progress) -> s
     return f"{core.nodes.url(node)}/api/v1/watch{query}"
 
 
+def _can_skip_pause(core: Core, node: Node, reply: WatchReply, failed: set[Node]) -> bool:
+    """Returns whether a requested delay applies only to a node that has an untried alternative."""
+    failure = classify(reply) if isinstance(reply, Response) else None
+    if not isinstance(failure, Retryable) or failure.everywhere or node in failed:
+        return False
+    return not failed.issuperset(core.nodes.alternatives(node))
+
+
 def _handle_open_failure(
-    core: Core, node: Node, reply: WatchReply, token: Token | None, failed: set[Node]
+    core: Core, node: Node, reply: WatchReply, token: Token | None
 ) -> tuple[float, str]:
     """Handles a failure to open a stream.
 
@@ -283,9 +304,6 @@ def _handle_open_failure(
         return pause, str(failure.error)
     if isinstance(failure, Retryable):
         core.responded(node, reply)
-        has_untried_node = not {node, *failed}.issuperset(core.nodes.all())
-        if has_untried_node and not failure.everywhere:
-            return 0.0, failure.reason
         # Cap the delay if another node might be able to serve the watch.
         alone = len(core.nodes.addresses()) == 1 or failure.everywhere
         return (failure.after if alone else min(failure.after, 1.0)), failure.reason
