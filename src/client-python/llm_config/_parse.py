@@ -42,15 +42,23 @@ def parser(target: type[T] | Parse[T] | None, *, secret: bool = False) -> Parse[
 def takes(target: Any, key: str) -> bool:
     """Returns whether the parse target may use the value of `key`."""
     if dataclasses.is_dataclass(target):
-        return key in [
-            field.metadata.get("key", field.name) for field in dataclasses.fields(target)
-        ]
+        return declares(target, key)
     fields = getattr(target, "model_fields", None)
     if not fields or target.model_config.get("extra") == "allow":
         return True
     aliases = [field.validation_alias for field in fields.values()]
     # A non-string alias can match several keys.
-    return key in fields or key in aliases or not all(isinstance(a, str | None) for a in aliases)
+    return declares(target, key) or not all(isinstance(a, str | None) for a in aliases)
+
+
+def declares(target: Any, key: str) -> bool:
+    """Returns whether the parse target is a dataclass or a pydantic model with a field for `key`."""
+    if dataclasses.is_dataclass(target):
+        return key in [
+            field.metadata.get("key", field.name) for field in dataclasses.fields(target)
+        ]
+    fields = getattr(target, "model_fields", None) or {}
+    return key in fields or key in [field.validation_alias for field in fields.values()]
 
 
 def _entry_keys(values: Mapping[str, Any]) -> dict[int, str | None]:

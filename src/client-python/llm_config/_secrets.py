@@ -28,13 +28,14 @@ class Secrets:
         self._withheld: set[Address] = set()
         self._logged: set[Address] = set()
 
-    def _wants(self, key: str) -> bool:
+    def wants(self, key: str) -> bool:
+        """Returns whether the live config reveals a secret with this key."""
         return self._keys is None or key in self._keys
 
     def withhold_unwanted(self, entries: Mapping[Address, Item | None]) -> None:
         """Withholds the unlisted secrets among new entries, so they are never fetched or served."""
         for (_, _, key), item in entries.items():
-            if item is not None and item.secret and not self._wants(key):
+            if item is not None and item.secret and not self.wants(key):
                 item.withhold()
 
     def restore(self, entries: Mapping[Address, Item | None], file: Path) -> None:
@@ -48,7 +49,7 @@ class Secrets:
     def withheld_in(self, entries: Mapping[Address, Item | None]) -> list[Address]:
         """Returns the entries that are wanted but withheld."""
         return [
-            at for at, item in entries.items() if item and item.is_withheld and self._wants(at[2])
+            at for at, item in entries.items() if item and item.is_withheld and self.wants(at[2])
         ]
 
     def track(self, changes: Changes, replace: bool) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal
@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Generic, Literal
 from . import _gevent
 from ._combine import Combine, combiner
 from ._frozen import FrozenDict, entries
-from ._layers import Resolution, Source, State
-from ._parse import Parse, parser
+from ._layers import Address, Resolution, Source, State
+from ._parse import Parse, declares, parser
 from ._problem import problem_of
 from ._share import PREFIX, Candidate
 from .errors import ParseError
@@ -46,8 +46,8 @@ class Snapshot(Generic[T]):
     _chosen: tuple[Candidate, ...] = field(default=(), repr=False, compare=False)
     #: The layer that each value comes from. Empty if layers are not used.
     namespaces: Mapping[str, str] = field(default_factory=dict)
-    #: The keys of the secrets that are left out of `values`.
-    _withheld: Container[str] = field(default=(), repr=False, compare=False)
+    #: The secrets that are left out of `values`.
+    _withheld: Mapping[str, Address] = field(default_factory=dict, repr=False, compare=False)
 
     def variant(self, key: str) -> str | None:
         """Returns a value's source and version, such as `production@7`.
@@ -115,9 +115,19 @@ def detached(error: ParseError, revision: int = 0) -> ParseError:
 class Parser(Generic[T]):
     """The application's `parse` option."""
 
-    def __init__(self, target: type[T] | Parse[T] | None, secret: bool) -> None:
+    def __init__(
+        self,
+        target: type[T] | Parse[T] | None,
+        secret: bool,
+        wants_secret: Callable[[str], bool] = lambda _: True,
+    ) -> None:
         self.target = target
         self._parse = parser(target, secret=secret)
+        self._wants_secret = wants_secret
+
+    def needs_secret(self, key: str) -> bool:
+        """Returns whether the application is known to use the secret with this key."""
+        return self._wants_secret(key) and declares(self.target, key)
 
     def parse(self, values: Mapping[str, Any]) -> T:
         if self.target is None:

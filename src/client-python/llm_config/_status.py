@@ -76,7 +76,7 @@ class Status(Generic[C, T]):
         self._environments = environments_of(env)
         self._secrets = Secrets(secrets)
         reveal = reveal or secrets is not None
-        self._parser = Parser(parse, secret=reveal)
+        self._parser = Parser(parse, secret=reveal, wants_secret=self._secrets.wants)
         self._uses_key = partial(takes, parse)
         self._reveal = reveal
         # Keys for which a masked secret warning has been logged.

@@ -425,9 +425,7 @@ class Table(Generic[T]):
             return
         state = self._state(tenant.own)
         try:
-            verdicts = (
-                None if self._parser.target is None else self._build(name, state, {}).verdicts
-            )
+            verdicts = None if self._parser.target is None else self._validate(name, tenant, state)
         except ParseError as error:
             tenant.error = detached(error, state.revision)
             self._fall_back(name, tenant, state)
@@ -436,6 +434,26 @@ class Table(Generic[T]):
         tenant.unchecked_generation = self._generation + 1
         if self._parser.target is not None:
             self._unaudited.add(name)
+
+    def _validate(self, name: str, tenant: _Tenant, state: State) -> Verdicts:
+        """Parses a state. Also raises `ParseError` if a field's default would replace a value that
+        is in use, only because that value has become a withheld secret.
+        """
+        snapshots = self._build(name, state, {})
+        valid = tenant.valid
+        for key, address in snapshots.stable._withheld.items():
+            if valid is None or not self._parser.needs_secret(key):
+                continue
+            previous = self.layout.lookup(valid.own, valid.shared, key)
+            if previous is None or previous[1].is_withheld:
+                continue
+            # A tenant with its own secret must not use a shared value instead.
+            if address in state.own and previous[0] not in valid.own:
+                continue
+            error = ParseError(f"{key}: the secret is withheld; grant `reveal` on {address[0]}")
+            error._issues = [(key, "secret is withheld")]
+            raise error
+        return snapshots.verdicts
 
     def _fall_back(self, name: str, tenant: _Tenant, newest: State) -> None:
         """Selects the tenant's newest earlier state that parses."""
@@ -449,7 +467,7 @@ class Table(Generic[T]):
             # A restored state is parsed too, because another application version may have saved it.
             with contextlib.suppress(ParseError):
                 if state is not tenant.valid or tenant.verdicts is None:
-                    tenant.valid, tenant.verdicts = state, self._build(name, state, {}).verdicts
+                    tenant.valid, tenant.verdicts = state, self._validate(name, tenant, state)
                 return
         tenant.valid = tenant.verdicts = None
 
