@@ -12,7 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import importlib
+import logging
 import math
 import os
 import socket
@@ -40,6 +42,8 @@ LAZY_IMPORTS = (
     "httpcore",
     "sniffio",
 )
+#: The loggers that the background thread writes to.
+LOGGERS = ("llm_config", "httpx", "httpcore.connection", "httpcore.http11")
 
 
 def is_active() -> bool:
@@ -124,6 +128,11 @@ class Thread:
 
     def start(self) -> None:
         _preload_modules()
+        for name in LOGGERS:
+            filters = logging.getLogger(name).filters
+            # This filter must be the first, or the others would see each record twice.
+            if _forward_record not in filters:
+                filters.insert(0, _forward_record)
         _original("_thread", "start_new_thread")(self._run, ())
 
     def join(self, timeout: float) -> None:
@@ -131,26 +140,37 @@ class Thread:
         if _current() is not self:
             _poll(lambda: self._finished, timeout)
 
-    def run_callback(self, callback: Callable[[], T]) -> T:
+    def should_hand_over(self) -> bool:
+        """Returns whether the caller must pass application code to the application's thread."""
         is_background = _gevent().getcurrent() is self._greenlet
         # Only the main thread of a patched process is certain to keep running its hub.
         is_hub_running = _is_patched() and self._application_hub.main_hub
-        if not is_background or not is_hub_running:
-            return callback()
-        outcomes = _original("queue", "SimpleQueue")()
+        return bool(is_background and is_hub_running)
+
+    def hand_over(self, callback: Callable[[], None]) -> None:
+        """Starts a greenlet in the application's thread, and doesn't wait for it."""
         process = os.getpid()
 
         def run() -> None:
-            # A forked child inherits the hub's pending callbacks, but not the waiting thread.
-            if process != os.getpid():
-                return
+            # A forked child inherits the hub's pending callbacks, but not this thread.
+            if process == os.getpid():
+                callback()
+
+        self._application_hub.loop.run_callback_threadsafe(_gevent().spawn, run)
+
+    def run_callback(self, callback: Callable[[], T]) -> T:
+        if not self.should_hand_over():
+            return callback()
+        outcomes = _original("queue", "SimpleQueue")()
+
+        def run() -> None:
             try:
                 with self._adopt_greenlet():
                     outcomes.put((callback(), None))
             except BaseException as error:  # noqa: BLE001
                 outcomes.put((None, error))
 
-        self._application_hub.loop.run_callback_threadsafe(_gevent().spawn, run)
+        self.hand_over(run)
         result: T
         result, error = outcomes.get()
         if error is None:
@@ -198,6 +218,16 @@ def run_callback(callback: Callable[[], T]) -> T:
     if _threads and isinstance(thread := _current(), Thread):
         return thread.run_callback(callback)
     return callback()
+
+
+def _forward_record(record: logging.LogRecord) -> bool:
+    """Logs a `Thread`'s records in the application's thread, because a handler can use a socket."""
+    if _threads and isinstance(thread := _current(), Thread) and thread.should_hand_over():
+        # Filters can read context variables.
+        context = contextvars.copy_context()
+        thread.hand_over(partial(context.run, logging.getLogger(record.name).handle, record))
+        return False
+    return True
 
 
 def _preload_modules() -> None:
