@@ -237,6 +237,10 @@ impl Clients {
         let expires_at = now + interval + GRACE;
         let Some(report) = &message.report else { return interval };
         let before = table.clients.get(principal).and_then(|clients| clients.get(&report.id));
+        // A job's last report can overtake its first one, which must not erase the problems.
+        if before.is_some_and(|before| before.reported_at > now) {
+            return interval;
+        }
         let has_problem = !report.problem.is_empty() || !rejections.is_empty();
         let keeps_state = |before: &&Client| match before.state {
             State::Refused => has_problem,

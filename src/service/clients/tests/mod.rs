@@ -35,6 +35,15 @@ fn revisions_compare_only_within_cluster() {
 }
 
 #[test]
+fn slow_report_does_not_replace_a_later_one() {
+    let (clients, start) = (Clients::default(), Instant::now());
+    record(&clients, "a", report(1, 1, "not a number"), start + SECOND);
+    record(&clients, "a", report(1, 1, ""), start);
+    let listed = clients.list(start + SECOND, None, None, false);
+    assert_eq!(listed[0].report.as_ref().unwrap().problem, "not a number");
+}
+
+#[test]
 fn silent_client_expires_after_90_seconds() {
     let (clients, start) = (Clients::default(), Instant::now());
     assert_eq!(record(&clients, "a", report(1, 1, ""), start), SECOND * 30);
