@@ -171,6 +171,12 @@ pub(super) fn to(
     if filter.keys.is_empty() && effects::has_purged_since(view, namespace, *environment, point)? {
         return Err(missing_history(&format!("the deleted entries of {namespace}")));
     }
+    for key in &filter.keys {
+        let address = Address { key: Key::parse(key)?, ..scope.clone() };
+        if effects::may_be_purged(view, &address, point)? {
+            return Err(missing_history(address.key.as_str()));
+        }
+    }
     let keys = effects::keys(view, namespace, *environment, "")?;
     if keys.is_empty() {
         let what = format!("{namespace} has no entries or history in {environment}");
@@ -184,9 +190,6 @@ pub(super) fn to(
     let mut was_empty = filter.keys.is_empty();
     let mut kept_secrets = Vec::new();
     for address in addresses {
-        if !filter.keys.is_empty() && effects::may_be_purged(view, &address, point)? {
-            return Err(missing_history(address.key.as_str()));
-        }
         let old = undo.then.served(&address)?.entry;
         was_empty &= old.is_none();
         let mut kept_secret = None;

@@ -127,6 +127,8 @@ async fn plans_say_when_their_history_was_cut() {
     root.post("admin/compact", json!({"revision": last})).await.expect(200);
     let is_purged = async || root.post("plan", revert_to(&point, &["added"])).await.status == 404;
     wait_until("the purge", is_purged).await;
+    let problem = root.post("plan", revert_to(&point, &["purged"])).await.expect(404);
+    assert_contains(detail(&problem), "history of purged doesn't reach back");
     assert_eq!(
         root.plan(&revert_to(&point, &["quiet"])).await["writes"].as_array().unwrap().len(),
         1
