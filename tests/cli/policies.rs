@@ -84,6 +84,15 @@ fn administrator_turns_a_mistaken_check_back_into_a_person() {
 }
 
 #[test]
+fn revert_never_selects_the_namespace_of_proposals() {
+    let cli = team();
+    let written = cli.json(r#"set shop/.changes rule {"approvals":2}"#);
+    let revert = format!("revert shop/.changes --revision {}", written["revision"]);
+    cli.fails(&revert, 1, "changed no values");
+    cli.ok("get shop/.changes rule").prints("approvals");
+}
+
+#[test]
 fn check_of_an_overridden_or_edited_advisory_policy_is_not_a_person() {
     let cli = team();
     cli.ok(r#"set shop/.changes rule {"approvals":2,"checks":["evals"]} --env production"#);

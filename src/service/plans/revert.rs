@@ -47,11 +47,13 @@ pub(super) fn written_at(view: &View, revision: u64, within: Within<'_>) -> Resu
         let what = format!("revision {revision} not found");
         return Err(ServiceError::NotFound { what, revision: None });
     };
-    let is_selected = |address: &Address| match within {
+    let is_within = |address: &Address| match within {
         Within::Namespace(namespace) => address.namespace == *namespace,
-        Within::Readable(permissions) if !can_read(permissions, address) => false,
-        Within::Readable(_) | Within::Everywhere => address.namespace.proposal_target().is_none(),
+        Within::Readable(permissions) => can_read(permissions, address),
+        Within::Everywhere => true,
     };
+    let is_selected =
+        |address: &Address| address.namespace.proposal_target().is_none() && is_within(address);
     written.versions.retain(|entry| is_selected(&entry.address));
     written.missing.retain(is_selected);
     Ok(written)
