@@ -89,7 +89,8 @@ pub(super) fn read_page(
         ..AuditQuery::default()
     };
     let found = audit::records(view, &query)?;
-    let (cluster, mut events) = (meta.cluster_id.unwrap_or_default(), Vec::new());
+    let cluster = meta.cluster_id.unwrap_or_default();
+    let mut events = Vec::new();
     // The cluster that a backup came from has already sent the events in that backup.
     for record in found.page.items.iter().filter(|record| record.revision >= meta.restored_revision)
     {

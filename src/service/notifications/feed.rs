@@ -68,7 +68,9 @@ impl Feed {
         }
         let mut dropped = 0;
         for _ in 0..PAGES_PER_ROUND {
-            let (log, from, restored) = (self.log.clone(), self.next, meta.restored_revision);
+            let log = self.log.clone();
+            let from = self.next;
+            let restored = meta.restored_revision;
             let read = move |view: &_, _| match log {
                 // The cluster that a backup came from has already sent the events in that backup.
                 Log::Changes => event::read_page(view, from.max(restored + 1)),

@@ -1,9 +1,9 @@
 //! Sends webhook notifications for the steps of proposals, and for selected audit events.
 //!
 //! The change log and the audit log are the queues, so writes never wait for the receiver. The leader
-//! reads each log, sends its events (see [`queue`] for the order), and replicates its position. The next leader continues
-//! from there. If leadership changes between a delivery and that update, the event is sent again with
-//! the same ID.
+//! reads each log, sends its events (see [`queue`] for the order), and replicates its position. The
+//! next leader continues from there. If leadership changes between a delivery and that update, the
+//! event is sent again. Its ID is the same, unless the new leader merges it differently.
 
 mod audited;
 mod event;
