@@ -59,6 +59,9 @@ struct State {
     /// Whether there is anything to report yet.
     is_ready: bool,
     is_stopped: bool,
+    /// The number of the last report or goodbye. `None` if the caller chose the ID, because an earlier
+    /// process may have sent higher numbers under it.
+    sequence: Option<u64>,
     schedule: Schedule,
     /// The last report that a node accepted, or that was flushed.
     delivered: Report,
@@ -73,7 +76,9 @@ impl Reporter {
     #[must_use]
     pub fn new(mut client: Client, mut report: v1::ReportRequest) -> Self {
         report.sdk = format!("{} {}", report.sdk, env!("CARGO_PKG_VERSION"));
+        let mut sequence = None;
         if report.id.is_empty() {
+            sequence = Some(0);
             report.id = format!("{:016x}", rand::random::<u64>());
         }
         if report.name.is_empty() {
@@ -87,6 +92,7 @@ impl Reporter {
             report: Report::default(),
             is_ready: false,
             is_stopped: false,
+            sequence,
             schedule: Schedule::new(Instant::now()),
             delivered: Report::default(),
             node: None,
@@ -151,10 +157,12 @@ impl Reporter {
             let report = self.next_report().await;
             let token = self.client.credential();
             let node = self.pick_node(failed_node.as_deref());
+            // Number the report before registering it, so that a departure gets higher numbers.
+            let client = self.numbered_client();
             if !self.register(node.clone()) {
                 std::future::pending::<()>().await;
             }
-            let result = self.send(node.as_deref(), TIMEOUT, &report).await;
+            let result = self.send(&client, node.as_deref(), TIMEOUT, &report).await;
             let mut state = self.state();
             match result {
                 Ok(response) => {
@@ -210,14 +218,24 @@ impl Reporter {
         Some(self.client.nodes().pick_out_of_band(last.as_deref(), failed)?.address)
     }
 
+    /// Returns the client for the next report or goodbye. A departure uses a new connection, so it
+    /// can overtake a report. The node then orders the requests by their numbers.
+    fn numbered_client(&self) -> Client {
+        let mut state = self.state();
+        let Some(sequence) = &mut state.sequence else { return self.client.clone() };
+        *sequence += 1;
+        self.client.with_header("x-config-sequence", (*sequence).into())
+    }
+
     async fn send(
         &self,
+        client: &Client,
         node: Option<&str>,
         timeout: Duration,
         report: &Report,
     ) -> Result<v1::ReportResponse, Failure> {
         let attempt = |link, request| calls::send(link, &self.identity, request);
-        let result = self.client.call_out_of_band(node, timeout, report.clone(), attempt).await;
+        let result = client.call_out_of_band(node, timeout, report.clone(), attempt).await;
         result.inspect_err(|failure| {
             tracing::debug!(reason = %failure.reason(), "failed to send client report");
         })

@@ -45,7 +45,7 @@ impl Reporter {
 
     fn registration(&self) -> Registration {
         let node = self.state().node.take();
-        Registration { client: self.client.clone(), id: self.identity.id.clone(), node }
+        Registration { client: self.numbered_client(), id: self.identity.id.clone(), node }
     }
 
     async fn depart(&self, report: Report, ends_prediction: bool) {
@@ -59,7 +59,8 @@ impl Reporter {
         }
         let current = current.filter(|node| previous.as_ref() != Some(node));
         let id = &self.identity.id;
-        tokio::join!(leave_node(&self.client, id, previous), leave_node(&self.client, id, current));
+        let client = self.numbered_client();
+        tokio::join!(leave_node(&client, id, previous), leave_node(&client, id, current));
     }
 
     /// Tries each node once, starting with `first`. Returns the node that accepted the report.
@@ -72,7 +73,7 @@ impl Reporter {
             // A node that hangs must leave time for the others.
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout = if nodes.is_empty() { remaining } else { remaining / 2 };
-            match self.send(Some(&node), timeout, report).await {
+            match self.send(&self.numbered_client(), Some(&node), timeout, report).await {
                 Ok(_) => return Some(node),
                 // The other nodes would reject the report too.
                 Err(Failure::Rejected(_)) => break,

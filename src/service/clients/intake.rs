@@ -5,6 +5,7 @@ use std::time::Duration;
 use llm_config_domain::{Address, Key, Namespace};
 use llm_config_proto::v1::{self, RejectedRollout, RenderFailure, ReportedClient, WithheldSecret};
 
+use super::order::Sent;
 use super::reports::needs;
 use super::{ClientScope, REJECTIONS_MAX, TenantRejection};
 use crate::access::CallerKind;
@@ -137,21 +138,29 @@ impl Service {
                 && context.caller.kind != CallerKind::Service,
             ..Default::default()
         };
-        let Context { caller, begun, .. } = context;
-        let interval =
-            self.inner.shared.clients.record(&caller.principal, message, scope, rejections, *begun);
+        let principal = &context.caller.principal;
+        let interval = self.inner.shared.clients.record(
+            principal,
+            message,
+            scope,
+            rejections,
+            Sent::of(context),
+        );
         // The leader can't see this report if this node is cut off, so send the client elsewhere.
         if has_problem && !self.replica().ready() {
             return Err(ServiceError::not_ready("it is not in contact with the leader"));
         }
         // Add jitter so that clients that started together don't report in lockstep.
-        Ok(to_tick(*begun, interval.mul_f64(rand::random_range(0.9..=1.0))))
+        Ok(to_tick(context.begun, interval.mul_f64(rand::random_range(0.9..=1.0))))
     }
 
     /// Removes a client's report. No permission is required, since callers can only remove their
     /// own reports.
     pub fn leave(&self, context: &Context, id: &str) {
-        self.inner.shared.clients.remove(&context.caller.principal, id);
+        // No client has a longer ID, and the goodbye would keep it in memory.
+        if id.len() <= ID_BYTES_MAX {
+            self.inner.shared.clients.remove(&context.caller.principal, id, Sent::of(context));
+        }
     }
 }
 

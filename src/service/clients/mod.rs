@@ -7,6 +7,7 @@ pub(crate) mod intake;
 mod last_changes;
 mod locked_out;
 mod older;
+mod order;
 mod problems;
 pub(crate) mod reports;
 mod snapshot;
@@ -21,6 +22,7 @@ use llm_config_proto::v1::{ReportRequest, ReportedClient};
 use parking_lot::Mutex;
 
 use self::departed::Departed;
+use self::order::{Goodbye, Goodbyes, Sent};
 use self::tenants::StoredRejection;
 use crate::error::{Result, ServiceError};
 use crate::metrics::CLIENT_STATES;
@@ -92,6 +94,8 @@ struct Client {
     state: State,
     since: Instant,
     reported_at: Instant,
+    /// See [`Sent`].
+    sequence: Option<u64>,
     expires_at: Instant,
 }
 
@@ -104,6 +108,10 @@ enum Topic {
 }
 
 impl Client {
+    fn sent(&self) -> Sent {
+        Sent { sequence: self.sequence, received_at: self.reported_at }
+    }
+
     fn items(&self, now: Instant, namespace: Option<&Namespace>) -> Vec<ReportedClient> {
         if now >= self.expires_at {
             return Vec::new();
@@ -143,6 +151,7 @@ struct Table {
     sizes: BTreeSet<(usize, Arc<str>)>,
     count: usize,
     departed: Departed,
+    goodbyes: Goodbyes,
     /// The node's revision at the last two counts. Changes after the older revision may still be in
     /// transit to clients.
     counted_at: [u64; 2],
@@ -229,16 +238,16 @@ impl Clients {
         mut message: ReportedClient,
         scope: ClientScope,
         rejections: Vec<StoredRejection>,
-        now: Instant,
+        sent: Sent,
     ) -> Duration {
+        let Sent { sequence, received_at: now } = sent;
         let mut table = self.0.lock();
         message.wanted_revision = message.wanted_revision.min(table.counted_at[0]);
         let interval = table.interval();
         let expires_at = now + interval + GRACE;
         let Some(report) = &message.report else { return interval };
         let before = table.clients.get(principal).and_then(|clients| clients.get(&report.id));
-        // A job's last report can overtake its first one, which must not erase the problems.
-        if before.is_some_and(|before| before.reported_at > now) {
+        if before.is_some_and(|before| sent.precedes(before.sent())) {
             return interval;
         }
         let has_problem = !report.problem.is_empty() || !rejections.is_empty();
@@ -254,6 +263,27 @@ impl Clients {
             .map(Box::as_ref)
             .filter(keeps_state)
             .map_or((presumed, now), |before| (before.state, before.since));
+        let key = (Arc::clone(principal), report.id.clone());
+        let client = Client {
+            message,
+            scope,
+            rejections,
+            state,
+            since,
+            reported_at: now,
+            sequence,
+            expires_at,
+        };
+
+        if before.is_none()
+            && let Some(goodbye) = table.goodbyes.after(&key, sent)
+        {
+            let is_last_report = goodbye.last_report.is_none_or(|last| last.precedes(sent));
+            if is_last_report {
+                table.departed.add(client);
+            }
+            return interval;
+        }
         if before.is_none() && table.count == CLIENTS_MAX {
             table.gap = Some((
                 "the client table is full; some clients of the token with the most clients were dropped",
@@ -263,9 +293,6 @@ impl Clients {
                 return interval;
             }
         }
-        let key = (Arc::clone(principal), report.id.clone());
-        let client =
-            Client { message, scope, rejections, state, since, reported_at: now, expires_at };
         table.set(key, Some(client));
         interval
     }
@@ -275,8 +302,17 @@ impl Clients {
         self.0.lock().interval()
     }
 
-    pub(crate) fn remove(&self, principal: &str, id: &str) {
-        self.0.lock().remove((principal.into(), id.to_owned()));
+    /// Removes a client, unless it has reported again since it sent this goodbye.
+    fn remove(&self, principal: &str, id: &str, sent: Sent) {
+        let mut table = self.0.lock();
+        let client = table.clients.get(principal).and_then(|clients| clients.get(id));
+        let last_report = client.map(|client| client.sent());
+        if last_report.is_some_and(|report| sent.precedes(report)) {
+            return;
+        }
+        let key: ClientKey = (principal.into(), id.to_owned());
+        table.remove(key.clone());
+        table.goodbyes.add(key, Goodbye { sent, last_report });
     }
 
     /// Records the node's revision at the start of a count.

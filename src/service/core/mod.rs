@@ -113,6 +113,8 @@ impl Core {
 pub struct Context {
     pub caller: Caller,
     pub begun: Instant,
+    /// The number by which a client orders its reports and its goodbye.
+    pub sequence: Option<u64>,
     pub deadline: Instant,
     /// Whether to proceed with operations that would otherwise fail with `ACCESS_AT_RISK`.
     pub force: bool,
@@ -139,6 +141,7 @@ impl Service {
         Context {
             caller,
             begun: Instant::now(),
+            sequence: None,
             deadline: self.deadline(timeout),
             force: false,
             clearance: None,

@@ -16,10 +16,23 @@ fn report(id: impl ToString, revision: u64, problem: &str) -> ReportRequest {
 }
 
 fn record(clients: &Clients, principal: &str, report: ReportRequest, now: Instant) -> Duration {
+    send(clients, principal, report, at(now))
+}
+
+fn send(clients: &Clients, principal: &str, report: ReportRequest, sent: Sent) -> Duration {
     let scope = ClientScope::of(&report).unwrap();
     let message =
         ReportedClient { report: Some(report), principal: principal.into(), ..Default::default() };
-    clients.record(&principal.into(), message, scope, Vec::new(), now)
+    clients.record(&principal.into(), message, scope, Vec::new(), sent)
+}
+
+fn at(received_at: Instant) -> Sent {
+    Sent { sequence: None, received_at }
+}
+
+/// A request that arrives now.
+fn numbered(sequence: u64) -> Sent {
+    Sent { sequence: Some(sequence), received_at: Instant::now() }
 }
 
 fn refresh_states(clients: &Clients, wanted_revision: u64, now: Instant) -> [usize; 3] {
@@ -41,6 +54,57 @@ fn slow_report_does_not_replace_a_later_one() {
     record(&clients, "a", report(1, 1, ""), start);
     let listed = clients.list(start + SECOND, None, None, false);
     assert_eq!(listed[0].report.as_ref().unwrap().problem, "not a number");
+}
+
+#[test]
+fn sequence_numbers_override_the_order_of_arrival() {
+    let clients = Clients::default();
+    let problems = || -> Vec<String> {
+        let listed = clients.list(Instant::now(), None, None, false);
+        listed.into_iter().map(|item| item.report.unwrap().problem).collect()
+    };
+    send(&clients, "a", report(1, 1, "not a number"), numbered(3));
+    send(&clients, "a", report(1, 1, ""), numbered(1));
+    assert_eq!(problems(), ["not a number"]);
+
+    clients.remove("a", "1", numbered(4));
+    send(&clients, "a", report(1, 1, "not a number"), numbered(2));
+    assert!(problems().is_empty());
+
+    // A Rust config keeps its ID when it continues on another runtime.
+    send(&clients, "a", report(1, 1, ""), numbered(6));
+    clients.remove("a", "1", numbered(5));
+    assert_eq!(problems(), [""]);
+}
+
+#[test]
+fn slow_report_does_not_list_a_client_that_has_left() {
+    let (clients, start) = (Clients::default(), Instant::now());
+    clients.remove("a", "1", at(start + SECOND));
+    record(&clients, "a", report(1, 1, ""), start);
+    assert!(clients.list(start + SECOND, None, None, false).is_empty());
+
+    record(&clients, "a", report(1, 1, ""), start + 2 * SECOND);
+    assert_eq!(clients.list(start + 2 * SECOND, None, None, false).len(), 1);
+}
+
+#[test]
+fn overtaken_rejection_counts_unless_a_later_report_withdrew_it() {
+    for (is_withdrawn, expected) in [(false, 1), (true, 0)] {
+        let clients = Clients::default();
+        if is_withdrawn {
+            send(&clients, "a", report(1, 1, ""), numbered(2));
+        }
+        clients.remove("a", "1", numbered(3));
+
+        let report = report(1, 1, "rollout/p: not a number");
+        let scope = ClientScope::of(&report).unwrap();
+        let rejected_rollouts = vec![llm_config_proto::v1::RejectedRollout::default()];
+        let message =
+            ReportedClient { report: Some(report), rejected_rollouts, ..Default::default() };
+        clients.record(&"a".into(), message, scope, Vec::new(), numbered(1));
+        assert_eq!(clients.departed(Instant::now(), None, None).len(), expected);
+    }
 }
 
 #[test]
@@ -99,7 +163,7 @@ fn client_is_not_behind_until_report_is_due() {
         |requested, last, now| clients.refresh_states(now, "one", requested, |_| Some(last));
     for expected in [[0, 0, 2], [0, 1, 1]] {
         clients.count_at(2);
-        clients.record(&"a".into(), late.clone(), scope.clone(), Vec::new(), now);
+        clients.record(&"a".into(), late.clone(), scope.clone(), Vec::new(), at(now));
         assert_eq!(count(1, 2, now), expected);
     }
     assert_eq!([count(2, 2, now), count(2, 3, now)], [[0, 2, 0]; 2]);
@@ -114,8 +178,8 @@ fn reports_are_isolated_by_principal() {
     record(&clients, "a", report(1, 1, "not a number"), now);
     record(&clients, "b", report(1, 1, ""), now);
     assert_eq!(refresh_states(&clients, 1, now), [1, 0, 1]);
-    clients.remove("b", "1");
-    clients.remove("b", "1");
+    clients.remove("b", "1", at(now));
+    clients.remove("b", "1", at(now));
     assert_eq!(refresh_states(&clients, 1, now), [1, 0, 0]);
 }
 
@@ -166,8 +230,8 @@ fn fail_and_exit(clients: &Clients, id: usize, key: &str, now: Instant) {
         render_failures: vec![failure],
         ..Default::default()
     };
-    clients.record(&"a".into(), message, scope, Vec::new(), now);
-    clients.remove("a", &id.to_string());
+    clients.record(&"a".into(), message, scope, Vec::new(), at(now));
+    clients.remove("a", &id.to_string(), at(now));
 }
 
 #[test]
