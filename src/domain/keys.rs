@@ -188,6 +188,10 @@ fn number(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_be_bytes)
 }
 
+fn last_number(storage_key: &[u8]) -> Option<u64> {
+    storage_key.last_chunk().copied().map(u64::from_be_bytes)
+}
+
 pub(crate) fn head(address: &Address) -> Vec<u8> {
     heads(&address.namespace, address.environment, address.key.as_str())
 }
@@ -278,10 +282,7 @@ pub(crate) fn version_namespace(storage_key: &[u8]) -> Result<Namespace, StoreEr
 
 /// Extracts the version number from a version's storage key.
 pub(crate) fn version_number(storage_key: &[u8]) -> Result<u64, StoreError> {
-    storage_key
-        .last_chunk::<8>()
-        .map(|bytes| u64::from_be_bytes(*bytes))
-        .ok_or_else(|| corrupt("versions"))
+    last_number(storage_key).ok_or_else(|| corrupt("versions"))
 }
 
 pub(crate) fn change(revision: u64, sequence: u32) -> Vec<u8> {
@@ -377,8 +378,7 @@ pub(crate) fn deletion(Address { namespace, environment, .. }: &Address, positio
 
 /// Extracts the position from a key in the deletion queue.
 pub(crate) fn deletion_position(storage_key: &[u8]) -> Result<u64, StoreError> {
-    let position = storage_key.last_chunk().map(|bytes| u64::from_be_bytes(*bytes));
-    position.ok_or_else(|| corrupt("deletion queue"))
+    last_number(storage_key).ok_or_else(|| corrupt("deletion queue"))
 }
 
 pub(crate) fn deleted_head(address: &Address) -> Vec<u8> {

@@ -51,7 +51,7 @@ pub(crate) fn keep<R: Reader + ?Sized>(
     let mut deletions = Deletions::load(&*store, address)?;
     let deleted_at = Moment::of(&query::referenced_version(&*store, address, head.latest_version)?);
     store.delete(keys::head(address));
-    if deleted_at.revision < deletions.purge_before.max(meta.history.purge_before) {
+    if deleted_at.revision < deletions.unwanted_before(meta) {
         purge_entry(store, meta, &mut deletions, address, &head, deleted_at, budget)?;
         deletions.store(store, address);
         return Ok(());

@@ -107,7 +107,7 @@ pub(crate) fn continue_purge<R: Reader + ?Sized>(
 
     let mut budget = VERSIONS_PER_COMMAND;
     for (scope, mut deletions) in scopes {
-        let before = deletions.purge_before.max(meta.history.purge_before);
+        let before = deletions.unwanted_before(meta);
         if deletions.entries == 0 || before == 0 {
             continue;
         }

@@ -6,6 +6,7 @@ use crate::entry::Entry;
 use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
+use crate::meta::Meta;
 use crate::names::Address;
 use crate::overlay::Overlay;
 use crate::record::Record;
@@ -77,6 +78,11 @@ impl Deletions {
 
     pub(crate) fn store<R: Reader + ?Sized>(&self, store: &mut Overlay<'_, R>, scope: &Address) {
         store.put(keys::deletions(scope), self.to_bytes());
+    }
+
+    /// Returns the revision before which a request, for this scope or for all, purges deletions.
+    pub(super) fn unwanted_before(&self, meta: &Meta) -> u64 {
+        self.purge_before.max(meta.history.purge_before)
     }
 
     pub(super) fn is_over_limit(&self) -> bool {

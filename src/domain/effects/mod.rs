@@ -271,7 +271,8 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
 
     /// Pairs each version with the entry that it replaces.
     pub fn writes(&self, versions: &[Arc<Entry>]) -> QueryResult<Vec<Write>> {
-        let (mut writes, mut written) = (Vec::new(), Replacements::new());
+        let mut writes = Vec::new();
+        let mut written = Replacements::new();
         for after in versions {
             let before = match written.insert(&after.address, after) {
                 Some(earlier) => (!earlier.deleted()).then(|| Arc::clone(earlier)),

@@ -75,7 +75,8 @@ fn audited_targets<R: Reader + ?Sized>(
     revision: u64,
 ) -> Result<Option<Vec<AuditTarget>>, StoreError> {
     let read = |sequence| reader.get(&keys::audit(sequence))?.map(Audit::from_bytes).transpose();
-    let (mut first, mut end) = (meta.audit.start, meta.audit.next);
+    let mut first = meta.audit.start;
+    let mut end = meta.audit.next;
     while first < end {
         let middle = first.midpoint(end);
         if read(middle)?.is_some_and(|record| record.revision < revision) {
