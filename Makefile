@@ -425,11 +425,13 @@ bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
 
 .PHONY: bench-compare
 bench-compare: load ## compare performance with etcd under the same load (40 minutes, after up to an hour of builds)
+	@cp "$(LLM_CONFIG_SERVER)" "$(LLM_CONFIG_SERVER)-unoptimized"
 	@.ci/optimize
 	@.ci/deps openssl
 	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
 	@etcd="$$(.ci/etcd)"; python="$$(.ci/python-environment src/client-python/requirements-test.txt)"; \
-		PATH="$$python/bin:$$PATH" LLM_CONFIG_ETCD="$$etcd" "$(BIN)/llm-config-load" compare $(COMPARE_ARGS)
+		PATH="$$python/bin:$$PATH" LLM_CONFIG_ETCD="$$etcd" "$(BIN)/llm-config-load" compare \
+		--unoptimized "$(LLM_CONFIG_SERVER)-unoptimized" $(COMPARE_ARGS)
 
 .PHONY: bench-profile
 bench-profile: load ## profile server CPU usage. PROFILE_ARGS='--reads-percent 95'

@@ -22,17 +22,34 @@ use crate::report::Measures;
 use crate::rows::{CAPACITY, PUT_ALL, TAIL, is_selected};
 use crate::system::System;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    LlmConfig,
+    Etcd,
+    Unoptimized,
+    Baseline,
+}
+
 /// A system under test, and its binary.
 struct Candidate {
-    name: &'static str,
+    role: Role,
     system: System,
     args: ClusterArgs,
 }
 
-/// The positions of the candidates, and of their samples.
-const OURS: usize = 0;
-const ETCD: usize = 1;
-const BASELINE: usize = 2;
+/// One measurement of each candidate.
+type Turn = BTreeMap<Role, Measures>;
+
+/// The write workloads whose results depend on the CPU, and therefore on the build.
+const UNOPTIMIZED_ROWS: [&str; 7] = [
+    "put-1-leader",
+    "put-1-followers",
+    "put-64-all",
+    "put-64-all-old",
+    CAPACITY,
+    TAIL,
+    "full-store",
+];
 
 #[derive(Debug, Args)]
 #[command(mut_arg("seconds", |arg| arg.default_value("1")))]
@@ -57,6 +74,9 @@ pub struct Options {
     /// Number of watches for the idle-watchers benchmark
     #[arg(long, value_name = "N", default_value_t = 9000)]
     idle_watchers: usize,
+    /// The server binary from `make release`. It gets a separate table, with the write workloads
+    #[arg(long, value_name = "FILE")]
+    unoptimized: Option<PathBuf>,
     /// Another server binary to compare with etcd in the same run. Its results are not published
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
@@ -72,35 +92,56 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         // Reject a wrong file now, instead of after the long run.
         with_results(path, "")?;
     }
-    let caption = caption(&options.cluster_args).await?;
-    let candidates = candidates(options);
-    let run_one = |name, workload| measure(name, workload, &candidates, options);
-    let Comparison { lines, baseline_lines, failures } =
-        compare(&options.rows, options.baseline.is_some(), run_one).await;
-    let results = format!("{caption}\n\n{}\n{}", table::summary(&lines), table::details(&lines));
+    let caption = caption(&options.cluster_args, options.rounds).await?;
+    let run_one = |name, workload| measure(name, workload, options);
+    let comparison = compare(&options.rows, run_one).await;
+
+    let lines = comparison.lines(Role::LlmConfig);
+    let mut sections =
+        vec![format!("{caption}\n"), table::summary(lines), table::details("All results", lines)];
+    let unoptimized = comparison.lines(Role::Unoptimized);
+    if !unoptimized.is_empty() {
+        sections.push(table::details("Writes with `make release`", unoptimized));
+    }
+    let results = sections.join("\n");
     println!("{results}");
     if let Some(baseline) = &options.baseline {
-        println!("## Baseline: {}\n\n{}", baseline.display(), table::details(&baseline_lines));
+        let title = format!("Baseline: {}", baseline.display());
+        println!("{}", table::details(&title, comparison.lines(Role::Baseline)));
     }
+    let failures = &comparison.failures;
     anyhow::ensure!(failures.is_empty(), "the results are incomplete:\n{}", failures.join("\n"));
     if let Some(path) = &options.publish {
         fs::write(path, with_results(path, &results)?)?;
-        fs::write(path.with_file_name("benchmarks.svg"), chart::svg(&lines))?;
+        fs::write(path.with_file_name("benchmarks.svg"), chart::svg(lines))?;
     }
     Ok(())
 }
 
 #[derive(Default)]
 struct Comparison {
-    lines: Vec<table::Line>,
-    baseline_lines: Vec<table::Line>,
+    against_etcd: BTreeMap<Role, Vec<table::Line>>,
     failures: Vec<String>,
 }
 
+impl Comparison {
+    fn lines(&self, role: Role) -> &[table::Line] {
+        self.against_etcd.get(&role).map_or(&[], Vec::as_slice)
+    }
+
+    fn add(&mut self, name: &'static str, turns: &[Turn]) {
+        let roles = turns.first().into_iter().flat_map(Turn::keys);
+        for &role in roles.filter(|role| **role != Role::Etcd) {
+            let pairs = turns.iter().map(|turn| [turn[&role].clone(), turn[&Role::Etcd].clone()]);
+            let lines = table::lines(name, &Vec::from_iter(pairs));
+            self.against_etcd.entry(role).or_default().extend(lines);
+        }
+    }
+}
+
 /// Runs each selected workload, even if an earlier one has failed.
-async fn compare<F: Future<Output = anyhow::Result<Vec<Vec<Measures>>>>>(
+async fn compare<F: Future<Output = anyhow::Result<Vec<Turn>>>>(
     rows: &[String],
-    has_baseline: bool,
     run_one: impl Fn(&'static str, Workload) -> F,
 ) -> Comparison {
     let mut comparison = Comparison::default();
@@ -111,41 +152,40 @@ async fn compare<F: Future<Output = anyhow::Result<Vec<Vec<Measures>>>>>(
         }
         let attempt = async {
             if name == TAIL {
-                let rate = Some(tail_rate(&comparison.lines).context(TAIL)?);
+                let rate = Some(tail_rate(comparison.lines(Role::LlmConfig)).context(TAIL)?);
                 workload = Workload::Load(Load { rate, ..PUT_ALL });
             }
             run_one(name, workload).await
         };
-        let result = attempt.await;
-        let turns = match result {
-            Ok(turns) => turns,
+        match attempt.await {
+            Ok(turns) => comparison.add(name, &turns),
             Err(error) => {
                 eprintln!("error: {error:#}");
                 comparison.failures.push(format!("{error:#}"));
-                continue;
             }
-        };
-        let against_etcd = |index: usize| {
-            let pairs = turns.iter().map(|samples| [samples[index].clone(), samples[ETCD].clone()]);
-            table::lines(name, &Vec::from_iter(pairs))
-        };
-        comparison.lines.extend(against_etcd(OURS));
-        if has_baseline {
-            comparison.baseline_lines.extend(against_etcd(BASELINE));
         }
     }
     comparison
 }
 
-fn candidates(options: &Options) -> Vec<Candidate> {
+fn candidates(name: &str, options: &Options) -> Vec<Candidate> {
     let args = &options.cluster_args;
     let mut candidates = vec![
-        Candidate { name: "LlmConfig", system: System::LlmConfig, args: args.clone() },
-        Candidate { name: "Etcd", system: System::Etcd, args: args.clone() },
+        Candidate { role: Role::LlmConfig, system: System::LlmConfig, args: args.clone() },
+        Candidate { role: Role::Etcd, system: System::Etcd, args: args.clone() },
     ];
+    let other_build = |role, server: &PathBuf| Candidate {
+        role,
+        system: System::LlmConfig,
+        args: args.with_server(server.clone()),
+    };
+    if let Some(server) = &options.unoptimized
+        && UNOPTIMIZED_ROWS.contains(&name)
+    {
+        candidates.push(other_build(Role::Unoptimized, server));
+    }
     if let Some(server) = &options.baseline {
-        let args = args.with_server(server.clone());
-        candidates.push(Candidate { name: "Baseline", system: System::LlmConfig, args });
+        candidates.push(other_build(Role::Baseline, server));
     }
     candidates
 }
@@ -158,24 +198,18 @@ fn tail_rate(lines: &[table::Line]) -> anyhow::Result<u32> {
     Ok((capacity.lower_value() / 2.0).ceil() as u32)
 }
 
-/// Runs one workload. Returns each turn's samples, in the order of `candidates`.
-async fn measure(
-    name: &str,
-    workload: Workload,
-    candidates: &[Candidate],
-    options: &Options,
-) -> anyhow::Result<Vec<Vec<Measures>>> {
+/// Runs one workload.
+async fn measure(name: &str, workload: Workload, options: &Options) -> anyhow::Result<Vec<Turn>> {
     let turns = workload.turns(name);
-    let mut order = Vec::from_iter(0..candidates.len());
+    let mut candidates = candidates(name, options);
     let mut results = Vec::new();
     for round in 1..=options.rounds {
         let mut clusters = BTreeMap::new();
         for turn in 1..=turns {
-            let mut samples = vec![Measures::new(); candidates.len()];
-            for &index in &order {
-                let Candidate { name: candidate, system, args } = &candidates[index];
-                let label = format!("{name}, round {round}.{turn}, {candidate}");
-                let mut cluster = match clusters.remove(&index) {
+            let mut samples = Turn::new();
+            for Candidate { role, system, args } in &candidates {
+                let label = format!("{name}, round {round}.{turn}, {role:?}");
+                let mut cluster = match clusters.remove(role) {
                     Some(cluster) => cluster,
                     None => workload
                         .prepare(name, *system, args, options)
@@ -183,14 +217,15 @@ async fn measure(
                         .context(label.clone())?,
                 };
                 let sample = workload.measure(name, &mut cluster, *system, options).await;
-                samples[index] = sample.context(label.clone())?;
-                eprintln!("{label}: {:.2?}", samples[index]);
+                let sample = sample.context(label.clone())?;
+                eprintln!("{label}: {sample:.2?}");
+                samples.insert(*role, sample);
                 if turn < turns {
-                    clusters.insert(index, cluster);
+                    clusters.insert(*role, cluster);
                 }
             }
             // A system can inherit disk activity from the previous one, so they take turns.
-            order.reverse();
+            candidates.reverse();
             results.push(samples);
         }
     }
@@ -203,8 +238,8 @@ fn with_results(path: &Path, results: &str) -> anyhow::Result<String> {
     table::replace_results(&page, results)
 }
 
-/// Identifies the versions, the commit and the machine.
-async fn caption(cluster_args: &ClusterArgs) -> anyhow::Result<String> {
+/// Identifies the versions, the commit, the machine and the number of rounds.
+async fn caption(cluster_args: &ClusterArgs, rounds: usize) -> anyhow::Result<String> {
     let describe = async |system| {
         let cluster = Cluster::start(system, cluster_args).await?;
         anyhow::Ok((
@@ -218,7 +253,7 @@ async fn caption(cluster_args: &ClusterArgs) -> anyhow::Result<String> {
         Command::new("git").args(["-C", REPOSITORY, "describe", "--always", "--dirty"]).output()?;
     let commit = String::from_utf8(git.stdout)?;
     Ok(format!(
-        "Version {version} (commit `{}`) and etcd {etcd_version}.\n{machine}.",
+        "Version {version} (commit `{}`) and etcd {etcd_version}.\n{machine}. Rounds: {rounds}.",
         commit.trim()
     ))
 }
@@ -231,10 +266,25 @@ mod tests {
     async fn failed_workload_keeps_the_other_rows() {
         let run_one = |name: &'static str, _| async move {
             anyhow::ensure!(name != CAPACITY, "timed out");
-            Ok(vec![vec![vec![("ms", 1.0)]; 2]])
+            Ok(vec![Turn::from(
+                [Role::LlmConfig, Role::Etcd].map(|role| (role, vec![("ms", 1.0)])),
+            )])
         };
-        let comparison = compare(&[], false, run_one).await;
+        let comparison = compare(&[], run_one).await;
         assert_eq!(comparison.failures, ["timed out", "tail: the capacity was not measured"]);
-        assert_eq!(comparison.lines.len(), Workload::all().count() - 2);
+        assert_eq!(comparison.lines(Role::LlmConfig).len(), Workload::all().count() - 2);
+    }
+
+    #[test]
+    fn each_build_is_compared_with_etcd() {
+        let samples = [(Role::LlmConfig, 1.0), (Role::Etcd, 4.0), (Role::Unoptimized, 2.0)];
+        let mut comparison = Comparison::default();
+        comparison.add("put", &[Turn::from(samples.map(|(role, ms)| (role, vec![("ms", ms)])))]);
+        assert_eq!(comparison.lines(Role::LlmConfig)[0].ratios[1].to_string(), "0.25");
+        assert_eq!(comparison.lines(Role::Unoptimized)[0].ratios[1].to_string(), "0.5");
+        assert!(comparison.lines(Role::Baseline).is_empty());
+        for row in UNOPTIMIZED_ROWS {
+            assert!(Workload::all().any(|(name, _)| name == row), "{row}");
+        }
     }
 }

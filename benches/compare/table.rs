@@ -82,8 +82,8 @@ pub fn summary(lines: &[Line]) -> String {
     }))
 }
 
-pub fn details(lines: &[Line]) -> String {
-    format!("### All results\n\n{}", markdown(lines.iter().map(|line| line.row(line.workload))))
+pub fn details(title: &str, lines: &[Line]) -> String {
+    format!("### {title}\n\n{}", markdown(lines.iter().map(|line| line.row(line.workload))))
 }
 
 fn markdown(rows: impl Iterator<Item = String>) -> String {
@@ -108,7 +108,7 @@ mod tests {
         let rounds = [[10.0, 40.0], [24.0, 80.0], [9.0, 30.0]]
             .map(|round| round.map(|value| vec![("ms", value), (THROUGHPUT, value)]));
         assert_eq!(
-            details(&lines("put", &rounds)).lines().skip(4).collect::<Vec<_>>(),
+            details("Title", &lines("put", &rounds)).lines().skip(4).collect::<Vec<_>>(),
             [
                 "| put | ms | 10.00 | 40.00 | 0.30 (0.25–0.30) |",
                 "| put | ops/s | 10.00 | 40.00 | **0.30** (0.25–0.30) |"
