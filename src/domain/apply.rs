@@ -237,7 +237,7 @@ fn execute<R: Reader + ?Sized>(
         meta.jump(time_ms);
         suspension::after_restore(overlay, &mut meta)?;
     }
-    requests::evict_expired(overlay, &mut meta)?;
+    requests::evict_if_due(overlay, &mut meta)?;
     policy::reauthorize(&*overlay, &meta, time_ms, command)?;
     let requester = command.requester();
     let mut stale_ms = None;

@@ -144,7 +144,9 @@ features! {
     /// A rollout can be paused for a client's prediction, and then resumes without a user.
     RolloutHolds,
     /// A deleted entry outlives the change log, and a row of that log says what its eviction removes.
-    DeletedHistory;
+    DeletedHistory,
+    /// Idempotency keys are evicted in batches.
+    RequestBatches;
 }
 
 impl Feature {

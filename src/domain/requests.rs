@@ -6,6 +6,9 @@
 //!
 //! The table size is bounded, as is the number of records that each command evicts. A requester
 //! that reaches its limit evicts its own oldest records.
+//!
+//! In a busy store, every write displaces an old record. Finding that record takes a scan, which
+//! costs more than the write itself, so each scan evicts a batch.
 
 use std::sync::Arc;
 
@@ -25,10 +28,25 @@ use crate::outcome::{Outcome, Rejection, TxnResult};
 use crate::overlay::Overlay;
 use crate::query::{self, QueryResult};
 use crate::record::{Record, Request, Requester};
-use crate::store::{Order, Reader, StoreError};
+use crate::store::{self, Order, Reader, StoreError};
+
+/// How long expired records accumulate before a write evicts them.
+const BATCH_DELAY_MS: u64 = 1_000;
 
 fn expired(time_ms: u64, meta: &Meta) -> bool {
     time_ms.saturating_add(limits::IDEMPOTENCY_WINDOW_MS) < meta.last_time_ms
+}
+
+/// Like [`evict_expired`], but waits until a batch has accumulated.
+pub(crate) fn evict_if_due<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+    meta: &mut Meta,
+) -> Result<(), StoreError> {
+    let delay_ms = if meta.supports(Feature::RequestBatches) { BATCH_DELAY_MS } else { 0 };
+    if !expired(meta.requests_since_ms.saturating_add(delay_ms), meta) {
+        return Ok(());
+    }
+    evict_expired(store, meta)
 }
 
 /// Evicts up to [`limits::EVICTIONS_PER_COMMAND_MAX`] expired records, oldest first. Scanning over
@@ -80,8 +98,8 @@ fn remove<R: Reader + ?Sized>(
     Ok(())
 }
 
-/// Reserves a slot for a new record. Evicts the actor's oldest record if the actor is at its limit,
-/// or the oldest record overall if the table is full.
+/// Reserves a slot for a new record. Evicts the actor's oldest records if the actor is at its limit,
+/// or the oldest records overall if the table is full.
 fn make_room<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
@@ -93,21 +111,18 @@ fn make_room<R: Reader + ?Sized>(
         let record = store.get(&key)?.map(Requester::from_bytes).transpose()?;
         Ok::<_, StoreError>(record.unwrap_or(Requester { keys: 0, since_ms: now_ms }))
     };
+    let batch =
+        if meta.supports(Feature::RequestBatches) { limits::EVICTIONS_PER_COMMAND_MAX } else { 1 };
     let mut requester = read(store)?;
     if requester.keys >= limits::IDEMPOTENCY_ENTRIES_PER_REQUESTER_MAX {
-        let (oldest, since_ms) = oldest_for_actor(store, actor, requester.since_ms)?;
-        if let Some(expiry) = oldest {
+        let (oldest, since_ms) = oldest_for_actor(store, actor, requester.since_ms, batch)?;
+        for expiry in oldest {
             remove(store, meta, expiry)?;
         }
         requester = Requester { since_ms, ..read(store)? };
     } else if meta.requests >= limits::IDEMPOTENCY_ENTRIES_MAX {
-        let (from, to) = keys::request_expiry_range(meta.requests_since_ms);
-        let mut oldest = None;
-        store.scan(&from, &to, Order::Ascending, &mut |key, _| {
-            oldest = Some(key.to_vec());
-            Ok(ControlFlow::Break(()))
-        })?;
-        if let Some(expiry) = oldest {
+        let range = keys::request_expiry_range(meta.requests_since_ms);
+        for expiry in store::first(&*store, range, batch, |key, _| Ok(key.to_vec()))? {
             meta.requests_since_ms = keys::expiring_request(&expiry)?.0;
             remove(store, meta, expiry)?;
         }
@@ -119,26 +134,30 @@ fn make_room<R: Reader + ?Sized>(
     Ok(())
 }
 
-/// Returns the actor's oldest record at or after `since_ms`, and the time at which to start the
-/// next search. A short scan is enough, because an actor at its limit owns a large share of the
-/// table.
+/// Returns up to `limit` of the actor's oldest records at or after `since_ms`, and the time at which
+/// to start the next search. A short scan is enough, because an actor at its limit owns a large share
+/// of the table.
 fn oldest_for_actor<R: Reader + ?Sized>(
     store: &Overlay<'_, R>,
     actor: &str,
     since_ms: u64,
-) -> Result<(Option<Vec<u8>>, u64), StoreError> {
+    limit: usize,
+) -> Result<(Vec<Vec<u8>>, u64), StoreError> {
     let (_, to) = keys::request_expiry_range(since_ms);
     let from = keys::request_expiry(since_ms, actor, "");
-    let (mut oldest, mut scanned, mut next_ms) = (None, 0, since_ms + 1);
+    let mut oldest = Vec::new();
+    let mut scanned = 0;
+    let mut next_ms = since_ms + 1;
     store.scan(&from, &to, Order::Ascending, &mut |key, _| {
         scanned += 1;
         let (time_ms, _) = keys::expiring_request(key)?;
         if keys::expiring_actor(key)? == actor.as_bytes() {
-            (oldest, next_ms) = (Some(key.to_vec()), time_ms);
-            return Ok(ControlFlow::Break(()));
+            oldest.push(key.to_vec());
+            next_ms = time_ms;
+        } else {
+            next_ms = next_ms.max(time_ms);
         }
-        next_ms = next_ms.max(time_ms);
-        let more = scanned < limits::EVICTIONS_PER_COMMAND_MAX;
+        let more = oldest.len() < limit && scanned < limits::EVICTIONS_PER_COMMAND_MAX;
         Ok(if more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     Ok((oldest, next_ms))
@@ -465,6 +484,58 @@ mod tests {
         assert_eq!(replays(&store, "test"), [true, true, true]);
         assert_eq!(replays(&store, "other"), [false, true, true]);
         assert_eq!(query::meta(&store).unwrap().requests, limits::IDEMPOTENCY_ENTRIES_MAX);
+    }
+
+    fn finalize(store: &mut MemoryStore) {
+        put_meta(store, |meta| meta.active_format = Feature::RequestBatches.format());
+    }
+
+    #[test]
+    fn requester_limit_evicts_a_batch_of_own_keys() {
+        let limit = limits::IDEMPOTENCY_ENTRIES_PER_REQUESTER_MAX;
+        let mut store = store_with_counts("test", limit, limit + 3);
+        finalize(&mut store);
+        run(&mut store, 1020, &set("b").with_request_id("new")).result.unwrap();
+        assert_eq!(replays(&store, "test"), [false; 3]);
+        assert_eq!(replays(&store, "other"), [true; 3]);
+
+        // The batch has made room for the next write.
+        run(&mut store, 1020, &set("b").with_request_id("newer")).result.unwrap();
+        assert!(run(&mut store, 1020, &set("b").with_request_id("new")).replayed);
+        assert_eq!(query::meta(&store).unwrap().requests, limit + 2);
+    }
+
+    #[test]
+    fn full_table_evicts_a_batch() {
+        let mut store = store_with_counts("test", 3, limits::IDEMPOTENCY_ENTRIES_MAX);
+        finalize(&mut store);
+        run(&mut store, 1020, &set("b").with_request_id("new")).result.unwrap();
+        assert_eq!(query::meta(&store).unwrap().requests, limits::IDEMPOTENCY_ENTRIES_MAX - 5);
+    }
+
+    #[test]
+    fn steady_writes_evict_in_batches_after_finalization() {
+        const WRITES: u64 = 640;
+        let evicting_writes = |is_finalized: bool| {
+            let mut store = store_with_counts("test", 3, 6);
+            if is_finalized {
+                finalize(&mut store);
+            }
+            let mut count = 0;
+            for start_ms in [2_000, 2_000 + limits::IDEMPOTENCY_WINDOW_MS] {
+                for time_ms in (0..WRITES).map(|index| start_ms + 10 * index) {
+                    let before = query::meta(&store).unwrap().requests;
+                    let command = set("a").with_request_id(format!("at {time_ms}"));
+                    run(&mut store, time_ms, &command).result.unwrap();
+                    count += u64::from(query::meta(&store).unwrap().requests <= before);
+                }
+            }
+            // Only the last second's expired records are left over.
+            assert!(query::meta(&store).unwrap().requests <= WRITES + 101);
+            count
+        };
+        assert_eq!(evicting_writes(false), WRITES);
+        assert!(evicting_writes(true) <= 1 + WRITES / 64);
     }
 
     #[test]
