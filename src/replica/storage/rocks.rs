@@ -32,6 +32,10 @@ pub(crate) fn state_options(cache: &Cache) -> Options {
     // buffer, compact more tables at a time.
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_level_zero_file_num_compaction_trigger(8);
+    // On a file system that discards freed blocks, deleting a table blocks the log's fsync for about
+    // half a millisecond per MiB. Tables grow with the level, so that a large store has few open files.
+    options.set_target_file_size_base(16 << 20);
+    options.set_target_file_size_multiplier(2);
     // Don't compress level 0, since its tables are soon compacted into the next level.
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
     options.enable_statistics();
@@ -69,7 +73,7 @@ fn with_named_options(mut options: Options) -> Options {
         // searching the memtable for it.
         "memtable_whole_key_filtering=true;memtable_prefix_bloom_size_ratio=0.02",
         // Write tables to disk incrementally in small chunks. A log fsync has to wait for all
-        // outstanding disk writes, and a compacted table is about 50 MB.
+        // outstanding disk writes.
         "writable_file_max_buffer_size=256k;bytes_per_sync=256k;strict_bytes_per_sync=true",
     ];
     options.get_options_from_string(named.join(";")).unwrap_or_else(|error| {
