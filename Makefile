@@ -424,7 +424,7 @@ bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
 	@"$(BIN)/llm-config-load" $(BENCH_ARGS)
 
 .PHONY: bench-compare
-bench-compare: load ## compare performance with etcd under the same load (40 minutes, after up to an hour of builds)
+bench-compare: load ## compare performance with etcd under the same load (an hour, after up to an hour of builds)
 	@cp "$(LLM_CONFIG_SERVER)" "$(LLM_CONFIG_SERVER)-unoptimized"
 	@.ci/optimize
 	@.ci/deps openssl
