@@ -66,6 +66,8 @@ impl Options {
     pub fn set_max_background_jobs(&mut self, _jobs: i32) {}
     pub fn set_wal_recovery_mode(&mut self, _mode: DBRecoveryMode) {}
     pub fn set_write_buffer_size(&mut self, _bytes: usize) {}
+    pub fn set_target_file_size_base(&mut self, _bytes: u64) {}
+    pub fn set_target_file_size_multiplier(&mut self, _factor: i32) {}
     pub fn set_max_total_wal_size(&mut self, _bytes: u64) {}
     pub fn set_compression_type(&mut self, _kind: DBCompressionType) {}
     pub fn set_compression_per_level(&mut self, _kinds: &[DBCompressionType]) {}
