@@ -79,7 +79,8 @@ fn sequence_numbers_override_the_order_of_arrival() {
 
 #[test]
 fn slow_report_does_not_list_a_client_that_has_left() {
-    let (clients, start) = (Clients::default(), Instant::now());
+    let clients = Clients::default();
+    let start = Instant::now();
     clients.remove("a", "1", at(start + SECOND));
     record(&clients, "a", report(1, 1, ""), start);
     assert!(clients.list(start + SECOND, None, None, false).is_empty());
