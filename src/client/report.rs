@@ -59,7 +59,7 @@ struct State {
     /// Whether there is anything to report yet.
     is_ready: bool,
     is_stopped: bool,
-    /// The number of the last report or goodbye. `None` if the caller chose the ID, because an earlier
+    /// The number of the last numbered request. `None` if the caller chose the ID, because an earlier
     /// process may have sent higher numbers under it.
     sequence: Option<u64>,
     schedule: Schedule,
@@ -158,11 +158,12 @@ impl Reporter {
             let token = self.client.credential();
             let node = self.pick_node(failed_node.as_deref());
             // Number the report before registering it, so that a departure gets higher numbers.
-            let client = self.numbered_client();
+            let has_departed = self.state().sequence > Some(0);
+            let sequence = if has_departed { self.next_sequence() } else { 0 };
             if !self.register(node.clone()) {
                 std::future::pending::<()>().await;
             }
-            let result = self.send(&client, node.as_deref(), TIMEOUT, &report).await;
+            let result = self.send(sequence, node.as_deref(), TIMEOUT, &report).await;
             let mut state = self.state();
             match result {
                 Ok(response) => {
@@ -218,24 +219,24 @@ impl Reporter {
         Some(self.client.nodes().pick_out_of_band(last.as_deref(), failed)?.address)
     }
 
-    /// Returns the client for the next report or goodbye. A departure uses a new connection, so it
-    /// can overtake a report. The node then orders the requests by their numbers.
-    fn numbered_client(&self) -> Client {
+    /// Numbers a request. A departure uses a new connection, so it can overtake a report. The reports
+    /// before the first departure have the number 0, which every report call can carry.
+    fn next_sequence(&self) -> u64 {
         let mut state = self.state();
-        let Some(sequence) = &mut state.sequence else { return self.client.clone() };
+        let Some(sequence) = &mut state.sequence else { return 0 };
         *sequence += 1;
-        self.client.with_header("x-config-sequence", (*sequence).into())
+        *sequence
     }
 
     async fn send(
         &self,
-        client: &Client,
+        sequence: u64,
         node: Option<&str>,
         timeout: Duration,
         report: &Report,
     ) -> Result<v1::ReportResponse, Failure> {
-        let attempt = |link, request| calls::send(link, &self.identity, request);
-        let result = client.call_out_of_band(node, timeout, report.clone(), attempt).await;
+        let attempt = |link, request| calls::send(link, &self.identity, sequence, request);
+        let result = self.client.call_out_of_band(node, timeout, report.clone(), attempt).await;
         result.inspect_err(|failure| {
             tracing::debug!(reason = %failure.reason(), "failed to send client report");
         })

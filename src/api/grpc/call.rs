@@ -17,8 +17,6 @@ use super::{REVISION, error, options};
 const FORCE: &str = "x-config-force";
 /// The reason for bypassing an approval policy. Only binary metadata can contain UTF-8.
 const BYPASS: &str = "x-config-bypass-bin";
-/// See `ClientService` in `client.proto`.
-const SEQUENCE: &str = "x-config-sequence";
 
 #[derive(Clone)]
 pub(super) struct Handlers(pub(super) Service);
@@ -38,9 +36,7 @@ impl Handlers {
         let clearance =
             reason.map(|reason| Clearance::bypass(&reason.to_bytes().unwrap_or_default()));
         let clearance = self.ok(clearance.transpose().map_err(Into::into))?;
-        let sequence =
-            request.metadata().get(SEQUENCE).and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok((Context { force, clearance, sequence, ..context }, request.into_inner()))
+        Ok((Context { force, clearance, ..context }, request.into_inner()))
     }
 
     pub(super) fn ok<T>(&self, result: Result<T>) -> Result<T, Status> {

@@ -4,7 +4,7 @@ use llm_config_proto::v1;
 use llm_config_proto::v1::client_service_server::ClientService;
 use llm_config_proto::v1::report_service_server::ReportService;
 use llm_config_service::clients::{TenantRejection, milliseconds};
-use llm_config_service::{ListClientsRequest, ReportRequest};
+use llm_config_service::{Context, ListClientsRequest, ReportRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
@@ -29,6 +29,7 @@ impl ReportService for Handlers {
         request: Request<v1::ReportStatusRequest>,
     ) -> Reply<v1::ReportResponse> {
         let (context, status) = self.open(request)?;
+        let context = Context { sequence: status.sequence, ..context };
         let problems = status.problems.unwrap_or_default();
         let message = problems.report.unwrap_or_default();
         let rejection = |v1::TenantRejection { tenant, problem, revision }| TenantRejection {
@@ -68,8 +69,21 @@ impl ClientService for Handlers {
     }
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Reply<v1::LeaveResponse> {
+        let with_defaults = |request| {
+            let mut extended = v1::LeaveWithOptionsRequest::default();
+            extended.request = Some(request);
+            extended
+        };
+        self.leave_with_options(request.map(with_defaults)).await
+    }
+
+    async fn leave_with_options(
+        &self,
+        request: Request<v1::LeaveWithOptionsRequest>,
+    ) -> Reply<v1::LeaveResponse> {
         let (context, message) = self.open(request)?;
-        self.0.leave(&context, &message.id);
+        let context = Context { sequence: message.sequence, ..context };
+        self.0.leave(&context, &message.request.unwrap_or_default().id);
         Ok(Response::new(v1::LeaveResponse {}))
     }
 

@@ -1,4 +1,4 @@
-//! Sends a report with the oldest call that can carry it, and drops the fields that a node doesn't
+//! Sends a report or a goodbye with a call that can carry it, and drops the fields that a node doesn't
 //! support.
 
 use tonic::{Code, Extensions, Request, Response, Status};
@@ -12,6 +12,7 @@ use crate::v1::tenant_service_client::TenantServiceClient;
 pub(super) async fn send(
     link: Link,
     identity: &v1::ReportRequest,
+    sequence: u64,
     request: Request<Report>,
 ) -> Result<Response<v1::ReportResponse>, Status> {
     let (metadata, _, report) = request.into_parts();
@@ -30,12 +31,14 @@ pub(super) async fn send(
         rejected_rollouts: report.rejected_rollouts,
         render_failures: report.render_failures,
     };
-    let needs_status = report.sync_error.is_some()
+    let needs_status = sequence > 0
+        || report.sync_error.is_some()
         || !report.withheld_secrets.is_empty()
         || !report.predicted_rejections.is_empty();
     if needs_status {
         let mut message = v1::ReportStatusRequest::default();
         message.problems = Some(problems.clone());
+        message.sequence = sequence;
         message.withheld_secrets = report.withheld_secrets;
         message.predicted_rejections = report.predicted_rejections;
         message.sync_error = report.sync_error.unwrap_or_default();
@@ -56,4 +59,19 @@ pub(super) async fn send(
     }
     let message = v1::ReportTenantsRequest { report: Some(basic), rejections: report.rejections };
     TenantServiceClient::new(link).report_tenants(request().map(|()| message)).await
+}
+
+pub(super) async fn leave(
+    link: Link,
+    sequence: u64,
+    request: Request<v1::LeaveRequest>,
+) -> Result<Response<v1::LeaveResponse>, Status> {
+    let mut message = v1::LeaveWithOptionsRequest::default();
+    message.request = Some(request.get_ref().clone());
+    message.sequence = sequence;
+    let extended = Request::from_parts(request.metadata().clone(), Extensions::new(), message);
+    match clients(link.clone()).leave_with_options(extended).await {
+        Err(status) if status.code() == Code::Unimplemented => clients(link).leave(request).await,
+        result => result,
+    }
 }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, timeout};
 
-use super::{Report, Reporter};
+use super::{Report, Reporter, calls};
 use crate::client::Client;
 use crate::retry::Failure;
-use crate::services::clients;
 use crate::v1;
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,7 +44,8 @@ impl Reporter {
 
     fn registration(&self) -> Registration {
         let node = self.state().node.take();
-        Registration { client: self.numbered_client(), id: self.identity.id.clone(), node }
+        let sequence = self.next_sequence();
+        Registration { client: self.client.clone(), id: self.identity.id.clone(), sequence, node }
     }
 
     async fn depart(&self, report: Report, ends_prediction: bool) {
@@ -59,8 +59,9 @@ impl Reporter {
         }
         let current = current.filter(|node| previous.as_ref() != Some(node));
         let id = &self.identity.id;
-        let client = self.numbered_client();
-        tokio::join!(leave_node(&client, id, previous), leave_node(&client, id, current));
+        let sequence = self.next_sequence();
+        let leave = |node| leave_node(&self.client, id, sequence, node);
+        tokio::join!(leave(previous), leave(current));
     }
 
     /// Tries each node once, starting with `first`. Returns the node that accepted the report.
@@ -73,7 +74,7 @@ impl Reporter {
             // A node that hangs must leave time for the others.
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout = if nodes.is_empty() { remaining } else { remaining / 2 };
-            match self.send(&self.numbered_client(), Some(&node), timeout, report).await {
+            match self.send(self.next_sequence(), Some(&node), timeout, report).await {
                 Ok(_) => return Some(node),
                 // The other nodes would reject the report too.
                 Err(Failure::Rejected(_)) => break,
@@ -89,12 +90,13 @@ impl Reporter {
 struct Registration {
     client: Client,
     id: String,
+    sequence: u64,
     node: Option<Arc<str>>,
 }
 
 impl Registration {
     async fn end(&mut self) {
-        leave_node(&self.client, &self.id, self.node.clone()).await;
+        leave_node(&self.client, &self.id, self.sequence, self.node.clone()).await;
         self.node = None;
     }
 }
@@ -107,10 +109,10 @@ impl Drop for Registration {
     }
 }
 
-async fn leave_node(client: &Client, id: &str, node: Option<Arc<str>>) {
+async fn leave_node(client: &Client, id: &str, sequence: u64, node: Option<Arc<str>>) {
     let Some(node) = node else { return };
     let request = v1::LeaveRequest { id: id.to_owned() };
-    let attempt = |link, request| async move { clients(link).leave(request).await };
+    let attempt = |link, request| calls::leave(link, sequence, request);
     let _best_effort = client.call_out_of_band(Some(&node), LEAVE_TIMEOUT, request, attempt).await;
 }
 

@@ -31,7 +31,7 @@ impl Departed {
         client.message.predicted_rollouts.clear();
         // Thousands of jobs can have the same problem, and must not push out a different one.
         if let Some(position) = self.0.iter().position(|other| is_same_news(other, &client)) {
-            if self.0[position].reported_at > client.reported_at {
+            if self.0[position].sent.received_at > client.sent.received_at {
                 return;
             }
             self.0.remove(position);
@@ -91,7 +91,7 @@ impl Clients {
         update: impl Fn(&mut ReportedClient, Environment, Instant),
     ) {
         let copy = |client: &Client| {
-            (client.message.clone(), client.scope.environment(), client.reported_at)
+            (client.message.clone(), client.scope.environment(), client.sent.received_at)
         };
         let copies: Vec<_> = self.0.lock().departed.iter().map(copy).collect();
         for (before, environment, reported_at) in copies {
@@ -103,8 +103,9 @@ impl Clients {
             let mut table = self.0.lock();
             let clients = &mut table.departed.0;
             // A newer departure may have replaced this one in the meantime.
-            let is_same =
-                |client: &Client| client.reported_at == reported_at && client.message == before;
+            let is_same = |client: &Client| {
+                client.sent.received_at == reported_at && client.message == before
+            };
             let Some(position) = clients.iter().position(is_same) else { continue };
             if has_bad_news(&after) {
                 clients[position].message = after;

@@ -93,9 +93,7 @@ struct Client {
     rejections: Vec<StoredRejection>,
     state: State,
     since: Instant,
-    reported_at: Instant,
-    /// See [`Sent`].
-    sequence: Option<u64>,
+    sent: Sent,
     expires_at: Instant,
 }
 
@@ -108,10 +106,6 @@ enum Topic {
 }
 
 impl Client {
-    fn sent(&self) -> Sent {
-        Sent { sequence: self.sequence, received_at: self.reported_at }
-    }
-
     fn items(&self, now: Instant, namespace: Option<&Namespace>) -> Vec<ReportedClient> {
         if now >= self.expires_at {
             return Vec::new();
@@ -124,7 +118,7 @@ impl Client {
         let item = ReportedClient {
             state: self.state.as_str().to_owned(),
             state_ms: milliseconds(now - self.since),
-            silent_ms: milliseconds(now - self.reported_at),
+            silent_ms: milliseconds(now - self.sent.received_at),
             ..self.message.clone()
         };
         tenants::expand(item, &self.scope, &self.rejections, namespace)
@@ -240,14 +234,14 @@ impl Clients {
         rejections: Vec<StoredRejection>,
         sent: Sent,
     ) -> Duration {
-        let Sent { sequence, received_at: now } = sent;
+        let now = sent.received_at;
         let mut table = self.0.lock();
         message.wanted_revision = message.wanted_revision.min(table.counted_at[0]);
         let interval = table.interval();
         let expires_at = now + interval + GRACE;
         let Some(report) = &message.report else { return interval };
         let before = table.clients.get(principal).and_then(|clients| clients.get(&report.id));
-        if before.is_some_and(|before| sent.precedes(before.sent())) {
+        if before.is_some_and(|before| sent < before.sent) {
             return interval;
         }
         let has_problem = !report.problem.is_empty() || !rejections.is_empty();
@@ -264,21 +258,12 @@ impl Clients {
             .filter(keeps_state)
             .map_or((presumed, now), |before| (before.state, before.since));
         let key = (Arc::clone(principal), report.id.clone());
-        let client = Client {
-            message,
-            scope,
-            rejections,
-            state,
-            since,
-            reported_at: now,
-            sequence,
-            expires_at,
-        };
+        let client = Client { message, scope, rejections, state, since, sent, expires_at };
 
         if before.is_none()
             && let Some(goodbye) = table.goodbyes.after(&key, sent)
         {
-            let is_last_report = goodbye.last_report.is_none_or(|last| last.precedes(sent));
+            let is_last_report = goodbye.last_report.is_none_or(|last| last < sent);
             if is_last_report {
                 table.departed.add(client);
             }
@@ -306,8 +291,8 @@ impl Clients {
     fn remove(&self, principal: &str, id: &str, sent: Sent) {
         let mut table = self.0.lock();
         let client = table.clients.get(principal).and_then(|clients| clients.get(id));
-        let last_report = client.map(|client| client.sent());
-        if last_report.is_some_and(|report| sent.precedes(report)) {
+        let last_report = client.map(|client| client.sent);
+        if last_report.is_some_and(|report| sent < report) {
             return;
         }
         let key: ClientKey = (principal.into(), id.to_owned());

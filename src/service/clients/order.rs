@@ -13,22 +13,15 @@ use crate::Context;
 const GOODBYES_MAX: usize = 1024;
 
 /// The position of a request among those of one client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Sent {
-    pub(super) sequence: Option<u64>,
+    pub(super) sequence: u64,
     pub(super) received_at: Instant,
 }
 
 impl Sent {
     pub(super) fn of(context: &Context) -> Self {
         Self { sequence: context.sequence, received_at: context.begun }
-    }
-
-    pub(super) fn precedes(self, other: Self) -> bool {
-        match (self.sequence, other.sequence) {
-            (Some(own), Some(other)) => own < other,
-            _ => self.received_at < other.received_at,
-        }
     }
 }
 
@@ -54,6 +47,6 @@ impl Goodbyes {
     /// Returns the first goodbye that a client sent after a report.
     pub(super) fn after(&self, key: &ClientKey, report: Sent) -> Option<Goodbye> {
         let own = self.0.iter().filter(|(other, _)| other == key);
-        own.map(|(_, goodbye)| *goodbye).find(|goodbye| report.precedes(goodbye.sent))
+        own.map(|(_, goodbye)| *goodbye).find(|goodbye| report < goodbye.sent)
     }
 }

@@ -114,7 +114,7 @@ pub struct Context {
     pub caller: Caller,
     pub begun: Instant,
     /// The number by which a client orders its reports and its goodbye.
-    pub sequence: Option<u64>,
+    pub sequence: u64,
     pub deadline: Instant,
     /// Whether to proceed with operations that would otherwise fail with `ACCESS_AT_RISK`.
     pub force: bool,
@@ -141,7 +141,7 @@ impl Service {
         Context {
             caller,
             begun: Instant::now(),
-            sequence: None,
+            sequence: 0,
             deadline: self.deadline(timeout),
             force: false,
             clearance: None,

@@ -130,10 +130,11 @@ const BOUNDS: [&str; 7] =
 /// Values of the `state` label, in the order that [`Metrics::clients`] expects its counts.
 pub(crate) const CLIENT_STATES: [&str; 3] = ["refused", "behind", "current"];
 
-const REPORTS: [&str; 6] = [
+const REPORTS: [&str; 7] = [
     "/api/v1/clients/{ns}/{id}",
     "/llmconfig.v1.ClientService/Report",
     "/llmconfig.v1.ClientService/Leave",
+    "/llmconfig.v1.ClientService/LeaveWithOptions",
     "/llmconfig.v1.ReportService/ReportProblems",
     "/llmconfig.v1.ReportService/ReportStatus",
     "/llmconfig.v1.TenantService/ReportTenants",

@@ -27,12 +27,12 @@ fn send(clients: &Clients, principal: &str, report: ReportRequest, sent: Sent) -
 }
 
 fn at(received_at: Instant) -> Sent {
-    Sent { sequence: None, received_at }
+    Sent { sequence: 0, received_at }
 }
 
 /// A request that arrives now.
 fn numbered(sequence: u64) -> Sent {
-    Sent { sequence: Some(sequence), received_at: Instant::now() }
+    Sent { sequence, received_at: Instant::now() }
 }
 
 fn refresh_states(clients: &Clients, wanted_revision: u64, now: Instant) -> [usize; 3] {
@@ -64,7 +64,7 @@ fn sequence_numbers_override_the_order_of_arrival() {
         listed.into_iter().map(|item| item.report.unwrap().problem).collect()
     };
     send(&clients, "a", report(1, 1, "not a number"), numbered(3));
-    send(&clients, "a", report(1, 1, ""), numbered(1));
+    send(&clients, "a", report(1, 1, ""), numbered(0));
     assert_eq!(problems(), ["not a number"]);
 
     clients.remove("a", "1", numbered(4));

@@ -266,6 +266,8 @@ fn grpc_probes() -> Vec<Probe> {
         "ReportService/ReportStatus": ReportStatusRequest(problems: message!(ReportProblemsRequest,
             report: message!(ReportRequest, namespace: ns, environment: env, id: "77")));
         "ClientService/Leave": LeaveRequest(id: "77");
+        "ClientService/LeaveWithOptions":
+            LeaveWithOptionsRequest(request: message!(LeaveRequest, id: "77"));
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
         "TenantService/ListTenantEntries":
             ListTenantEntriesRequest(namespace: format!("{ns}/*,{ns}"), environment: env);
