@@ -401,8 +401,15 @@ async fn rejects_invalid_changes() {
     assert_conflict(result.unwrap_err(), "is not responding");
     // Re-adding an existing member succeeds even if it is down.
     change(cluster.node(1), add.clone()).await.unwrap();
-    cluster.wipe(4);
-    assert_contains(&cluster.error_on_first_contact(4).await, "different data directory");
+    // The leader's first request can abort the start, but the last check needs a node that responds.
+    loop {
+        cluster.wipe(4);
+        match cluster.start_node(4).await {
+            Ok(()) => break,
+            Err(error) => assert_contains(&error.to_string(), "different data directory"),
+        }
+    }
+    assert_contains(&cluster.exit_reason(4).await, "different data directory");
     assert_conflict(change(cluster.node(1), add).await.unwrap_err(), "cannot be reused");
     other_cluster.stop_node(1).await;
     other_cluster.stop().await;
