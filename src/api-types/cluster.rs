@@ -68,7 +68,8 @@ pub struct MemberView {
     /// The member's release version. Empty until the member has registered.
     pub version: String,
     /// Why a learner doesn't vote: `read_replica`, `standby`, `manual`, `promoting`, `catching_up`,
-    /// `unavailable`, `disk_full` or `wrong_master_key`. Only set in the cluster status.
+    /// `unavailable`, `recovering`, `broken_link`, `disk_full`, `quota_full` or `wrong_master_key`.
+    /// Only set in the cluster status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub learner_state: Option<String>,
     /// The member's `--zone`. Only set in the cluster status, and only while the member responds.

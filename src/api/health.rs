@@ -180,6 +180,11 @@ fn report(service: &Service) -> (StatusCode, Body) {
     let checks = every_check(service, &status).map(|(_, check)| check);
     let worst = checks.iter().max().cloned().unwrap_or(Health::Healthy);
     let [raft, storage, cache, disk, secrets, restart, clock] = checks.map(|check| check.message());
+    let mut warnings = service.slowness();
+    // Only the leader's verdicts move votes, and `status` would repeat them for every node.
+    if status.role == Role::Leader {
+        warnings.extend(service.replica().member_warnings());
+    }
     let body = Body {
         status: worst.as_str(),
         service: SERVICE,
@@ -193,7 +198,7 @@ fn report(service: &Service) -> (StatusCode, Body) {
         uptime_seconds: service.started().elapsed().as_secs(),
         checks: Checks { raft, storage, cache, disk, secrets, restart, clock },
         connection_errors: service.replica().connection_errors(),
-        warnings: service.slowness(),
+        warnings,
     };
     (worst.status(), body)
 }
@@ -302,11 +307,13 @@ fn storage(replica: &Replica, space: &SpaceStats) -> Health {
     if let Some(problem) = replica.data_loss() {
         return Health::Unhealthy(problem);
     }
-    if let Some(age) = replica.stalled() {
+    if let Some(age) = replica.hung_disk() {
         // Return before reading from storage, since the read would block too.
         return Health::Degraded(format!("disk has not responded for {}s", age.as_secs()));
     }
     match query::meta(&replica.view()) {
+        // The disk check explains a paused node, which doesn't block writes.
+        Ok(_) if replica.is_paused() => divergence(replica),
         Ok(_) => divergence(replica).max(quota(space)),
         Err(error) => Health::Unhealthy(error.to_string()),
     }
@@ -361,6 +368,13 @@ fn cache(service: &Service) -> Health {
 }
 
 fn paused(space: &SpaceStats) -> Health {
+    if !space.disk_full {
+        return Health::Unhealthy(format!(
+            "storage quota exceeded, replication to this node is paused: {} of {} bytes used; \
+             raise --storage-quota to match the other nodes",
+            space.used_bytes, space.quota_bytes
+        ));
+    }
     Health::Unhealthy(format!(
         "disk is full, replication to this node is paused: {} bytes free, --disk-reserve is {} bytes; \
          free up disk space",
@@ -427,7 +441,11 @@ async fn ready(State(service): State<Service>) -> Response {
         return Json(Probe { status: "ready", reason: None }).into_response();
     }
     let reason = if service.replica().is_paused() {
-        "disk is full; free up disk space"
+        if service.replica().stats().space.disk_full {
+            "disk is full; free up disk space"
+        } else {
+            "storage quota exceeded; raise --storage-quota"
+        }
     } else if service.joining().is_some() {
         "joining the cluster; see /health for the progress"
     } else if service.replica().awaits_cluster() {

@@ -10,8 +10,9 @@
 //! 5. `peers`: freshness proofs.
 //! 6. `cluster`: bootstrap, membership, and elections.
 //! 7. `progress`: the evidence for readiness and health.
+//! 8. [`fitness`]: the verdict on each member, and who may move a vote or the lead.
 //!
-//! The `requests`, `peers`, `cluster`, and `progress` modules each begin with a design overview.
+//! The `requests`, `peers`, `cluster`, `progress`, and `fitness` modules each begin with a design overview.
 
 // `testing` shares helpers with the integration tests in `tests`, which import this crate by name.
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod cluster;
 mod config;
 mod error;
 mod failpoint;
+pub mod fitness;
 mod format;
 mod lifecycle;
 mod local;

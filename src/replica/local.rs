@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use llm_config_domain::query;
 use llm_config_net::tls::{Failures, NodeTls};
-use llm_config_proto::internal::NodeReport;
 use llm_config_proto::internal::identify_reply::StopState;
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
@@ -17,10 +16,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::comparison::Comparison;
+use crate::cluster::reports::Reports;
+use crate::cluster::resign::Backoff;
 use crate::cluster::upgrade::Upgrade;
-use crate::cluster::yielding::Backoff;
 use crate::config::{Join, Tuning};
 use crate::error::StartError;
+use crate::fitness::{self, History};
 use crate::network::connections::{Connections, Link};
 use crate::peers::addresses::Addresses;
 use crate::peers::clocks::Clocks;
@@ -56,8 +57,8 @@ pub(crate) struct Local {
     /// See `cluster::leader_change`.
     pub(crate) leader_change_reason: Mutex<Option<(String, Instant)>>,
     pub(crate) clocks: Clocks,
-    /// The report in each peer's last ping response, and when that ping was sent.
-    pub(crate) reports: Mutex<BTreeMap<u64, (Instant, NodeReport)>>,
+    pub(crate) reports: Reports,
+    pub(crate) history: Mutex<History>,
     pub(crate) upgrade: Mutex<Upgrade>,
     pub(crate) addresses: Addresses,
     pub(crate) connections: Connections,
@@ -66,6 +67,8 @@ pub(crate) struct Local {
     pub(crate) followers: QuorumContact,
     /// Whether the leader can commit entries without the nodes whose disks are full.
     pub(crate) majority_has_space: AtomicBool,
+    /// The voters that pause at their quotas. The leader decides this too.
+    pub(crate) smaller_quotas: Mutex<Vec<u64>>,
     /// On the leader, a lower bound for the log index of the newest write, which may still be held.
     pub(crate) expected_index: AtomicU64,
     pub(crate) peers: Peers,
@@ -117,6 +120,7 @@ impl Local {
             connections: Connections::new(secure.clone(), &tuning),
             progress: Tracker::default(),
             yields: Backoff::new(tuning.progress_timeout()),
+            history: Mutex::new(History::new(fitness::link_timeout(&tuning))),
             identity,
             release,
             join,
@@ -128,13 +132,14 @@ impl Local {
             leader_silence: LeaderSilence::default(),
             leader_change_reason: Mutex::default(),
             clocks: Clocks::default(),
-            reports: Mutex::default(),
+            reports: Reports::default(),
             upgrade,
             addresses,
             comparison: Comparison::default(),
             followers: QuorumContact::default(),
             expected_index: AtomicU64::new(0),
             majority_has_space: AtomicBool::new(false),
+            smaller_quotas: Mutex::default(),
             peers: Peers::default(),
             snapshots_sent: SnapshotTimings::default(),
             last_vote_micros: AtomicU64::new(0),
@@ -190,7 +195,7 @@ impl Local {
     /// Returns whether this node's state may be incorrect and therefore must not be copied. If no
     /// majority can settle a mismatch, an operator resolves it by stopping the faulty node.
     pub(crate) fn is_suspect(&self) -> bool {
-        let mut differing = self.comparison.verdict().differing;
+        let mut differing = self.comparison.outcome().differing;
         let differs = differing.remove(&self.node_id()).is_some();
         self.is_corrupt() || differs && differing.into_keys().any(|id| self.reachable(id))
     }

@@ -23,9 +23,9 @@ use crate::peers::voters::Voters;
 use crate::requests::{group, stream};
 use crate::status::EngineStats;
 use crate::storage::directory::Directory;
+use crate::storage::hang::DiskWait;
 use crate::storage::log::LogStore;
 use crate::storage::space::{Space, grows};
-use crate::storage::stall::Stall;
 use crate::storage::state::StateMachine;
 use crate::timings::Durations;
 use crate::types::Types;
@@ -118,7 +118,7 @@ pub(crate) struct Node {
     /// The most recently sampled statistics for the log and state engines.
     pub(crate) engines: Mutex<[EngineStats; 2]>,
     pub(crate) maintenance: Maintenance,
-    pub(crate) stall: Stall,
+    pub(crate) disk_wait: DiskWait,
     /// Signals a change of the leader or of this node's role. openraft's own channel changes with
     /// every append, which would wake every request in flight.
     pub(crate) leader_changed: watch::Sender<()>,
@@ -161,7 +161,7 @@ impl Node {
             space,
             engines: Mutex::default(),
             maintenance: Maintenance::new(),
-            stall: Stall::default(),
+            disk_wait: DiskWait::default(),
             leader_changed: watch::Sender::default(),
             forward_stream: Mutex::default(),
             forwards: Batcher::default(),
@@ -209,9 +209,15 @@ impl Node {
         voters.is_majority(&voters.0.iter().flatten().copied().filter(has_space).collect())
     }
 
-    /// Returns whether the disk of node `id` is full, and the cluster can continue without it.
+    /// Returns whether node `id` is out of space, and the cluster can continue without it.
     pub(crate) fn must_pause(&self, id: u64) -> bool {
-        self.is_disk_full(id) && self.majority_has_space()
+        if self.is_disk_full(id) {
+            return self.majority_has_space();
+        }
+        let is_local = id == self.local.node_id();
+        let is_full =
+            if is_local { self.space.is_quota_full() } else { self.space.is_peer_full(id) };
+        is_full && self.local.smaller_quotas.lock().contains(&id)
     }
 
     /// Returns whether a leader is currently committing entries without this node.
@@ -258,20 +264,20 @@ impl Node {
         }
     }
 
-    /// Returns how long a disk write can take before the disk is considered stalled.
+    /// Returns how long a disk write can take before the disk is considered hung.
     pub(crate) fn disk_wait_max(&self) -> Duration {
         self.local.tuning.election_timeout_max * 2
     }
 
-    /// Returns how long the disk has been unresponsive, if it is stalled.
-    pub(crate) fn stalled(&self) -> Option<Duration> {
-        Some(self.stall.age()).filter(|age| *age >= self.disk_wait_max())
+    /// Returns how long the disk has been unresponsive, if it is hung.
+    pub(crate) fn hung_disk(&self) -> Option<Duration> {
+        Some(self.disk_wait.age()).filter(|age| *age >= self.disk_wait_max())
     }
 
-    /// Returns whether this node's disk is stalled and its peers have moved on to another leader.
+    /// Returns whether this node's disk is hung and its peers have moved on to another leader.
     pub(crate) fn is_deposed(&self) -> bool {
         let lease = self.local.tuning.election_timeout_max;
-        self.stalled().is_some() && self.local.unconfirmed().is_none_or(|age| age > lease)
+        self.hung_disk().is_some() && self.local.unconfirmed().is_none_or(|age| age > lease)
     }
 
     pub(crate) fn leads(&self) -> bool {

@@ -21,14 +21,15 @@ use tokio::task::JoinHandle;
 use crate::backup;
 use crate::backup::BackupError;
 use crate::cluster::background::BackgroundTasks;
-use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::membership::{self, MemberChange, MemberError};
 use crate::cluster::upgrade::{self, UpgradeStatus};
 use crate::cluster::{
-    bootstrap, caches, clients, confirmed, log_retention, lost_files, ping, reports, safe_stop,
+    bootstrap, caches, clients, confirmed, leader_transfer, log_retention, lost_files, ping,
+    reports, resign, safe_stop,
 };
 use crate::config::{Advertise, Config, Join};
 use crate::error::{ProposeError, ReadError, StartError};
+use crate::fitness::{self, Assessment};
 use crate::lifecycle::{check, close, open_storage, raft_config, serve};
 use crate::local::{Local, Secure};
 use crate::network::client::Network;
@@ -40,7 +41,7 @@ use crate::progress::{self, ClusterProgress};
 use crate::requests::{propose, read};
 use crate::status::{Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
 use crate::storage::directory::{Directory, Identity};
-use crate::storage::stall;
+use crate::storage::hang;
 use crate::storage::state::Shared;
 use crate::storage::view::View;
 
@@ -97,7 +98,7 @@ impl Replica {
                 config.data_dir.display()
             )));
         }
-        stall::probe(&config.data_dir).await?;
+        hang::probe(&config.data_dir).await?;
         let (directory, mut identity) = Directory::open(&config.data_dir, config.node_id)?;
         let founding = bootstrap::digest(&config.initial_cluster);
         if identity.cluster_id.is_none() && !founding.is_empty() && founding != identity.founding {
@@ -289,7 +290,7 @@ impl Replica {
     /// Returns the stored target size, read replicas and standbys.
     #[must_use]
     pub fn intended_membership(&self) -> IntendedMembership {
-        self.inner.node.local.state.registry().intended
+        self.inner.node.local.state.intended_membership()
     }
 
     /// Returns whether this node is a voter in a membership that a new leader can no longer undo.
@@ -310,10 +311,23 @@ impl Replica {
             && metrics.membership_config.membership().get_joint_config().len() == 1
     }
 
-    /// Returns the voters that respond, have disk space and keep up.
+    /// Returns the verdict on each member, without contacting them.
     #[must_use]
-    pub fn working_voters(&self) -> BTreeSet<u64> {
-        progress::working_voters(&self.inner.node)
+    pub fn assessments(&self) -> BTreeMap<u64, Assessment> {
+        let node = &self.inner.node;
+        fitness::assess(node, &fitness::evidence(node))
+    }
+
+    /// Returns the voters that count toward the failure tolerance.
+    #[must_use]
+    pub fn available_voters(&self) -> BTreeSet<u64> {
+        fitness::available_voters(&self.inner.node)
+    }
+
+    /// Describes the members that look healthy by themselves, but that the cluster can't rely on.
+    #[must_use]
+    pub fn member_warnings(&self) -> Vec<String> {
+        fitness::warnings(&self.inner.node)
     }
 
     /// Reports in ping responses that this node will stop soon.
@@ -564,7 +578,7 @@ impl Replica {
         self.replay() == Replay::Complete && !self.is_paused()
     }
 
-    /// Returns whether this node has stopped replicating because its disk is full, while the rest
+    /// Returns whether this node has stopped replicating because it is out of space, while the rest
     /// of the cluster accepts writes.
     #[must_use]
     pub fn is_paused(&self) -> bool {
@@ -642,7 +656,7 @@ impl Replica {
                 },
                 addresses: addresses(*id, info.addr.clone()),
                 reachable: if *id == local_id {
-                    self.stalled().is_none()
+                    self.hung_disk().is_none()
                 } else {
                     node.local.reachable(*id)
                 },
@@ -739,7 +753,7 @@ impl Replica {
         let others = members.iter().filter(|id| **id != local_id);
         let contact_ages = others.filter_map(|id| Some((*id, node.local.contacts.age(*id)?)));
         let state = &node.local.state.stats;
-        let verdict = node.local.comparison.verdict();
+        let comparison = node.local.comparison.outcome();
         let [log, applied] = *node.engines.lock();
         Readings {
             voters,
@@ -747,9 +761,9 @@ impl Replica {
             snapshot_index: snapshot.map_or(0, |id| id.index),
             log_bytes: node.space.measured().log_bytes,
             quorum_ack_age: self.quorum_age().flatten(),
-            disk_wait: node.stall.age(),
-            differing: verdict.differing,
-            state_agreed_at_ms: verdict.last_agreement.map(|(_, time_ms)| time_ms),
+            disk_wait: node.disk_wait.age(),
+            differing: comparison.differing,
+            state_agreed_at_ms: comparison.last_agreement.map(|(_, time_ms)| time_ms),
             contact_ages: contact_ages.collect(),
             log_fsync: node.log.stats().fsyncs.sample(),
             apply: state.applies.sample(),
@@ -791,24 +805,24 @@ impl Replica {
         self.inner.node.local.connections.errors()
     }
 
-    /// Returns how long the disk has been unresponsive, if it is stalled.
+    /// Returns how long the disk has been unresponsive, if it is hung.
     #[must_use]
-    pub fn stalled(&self) -> Option<Duration> {
-        self.inner.node.stalled()
+    pub fn hung_disk(&self) -> Option<Duration> {
+        self.inner.node.hung_disk()
     }
 
     /// Returns the nodes whose state differs from the majority, along with the log index at which
     /// each mismatch was detected. If no majority agrees, all nodes are returned.
     #[must_use]
     pub fn differing(&self) -> BTreeMap<u64, u64> {
-        self.inner.node.local.comparison.verdict().differing
+        self.inner.node.local.comparison.outcome().differing
     }
 
     /// Returns the mismatched nodes that were outvoted by a majority of voters. These nodes stop
     /// and must be replaced.
     #[must_use]
     pub fn diverged(&self) -> BTreeSet<u64> {
-        self.inner.node.local.comparison.verdict().diverged
+        self.inner.node.local.comparison.outcome().diverged
     }
 
     /// Waits for a fatal error. The process should then exit with the error's exit code.
@@ -863,10 +877,7 @@ impl Replica {
     /// continues to accept and forward writes, so call this before [`Self::shutdown`], while
     /// requests are still in flight.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let deadline = Instant::now() + TRANSFER_TIMEOUT;
-            leader_transfer::hand_over(&self.inner.node, "it is shutting down", deadline).await;
-        })
+        Box::pin(resign::before_exit(&self.inner.node))
     }
 
     /// Transfers leadership if possible, stops serving peers, and closes storage.
@@ -874,7 +885,7 @@ impl Replica {
         Box::pin(async move {
             let node = &self.inner.node;
             self.hand_over().await;
-            leader_transfer::finish_writes(node).await;
+            tokio::join!(leader_transfer::finish_writes(node), ping::announce_exit(node));
             self.inner.stop.send_replace(true);
             let tasks = std::mem::take(&mut *self.inner.tasks.lock());
             close(node).await;

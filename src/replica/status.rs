@@ -96,15 +96,6 @@ pub struct Status {
 }
 
 impl Status {
-    /// Returns an upper bound on [`crate::ClusterProgress::failure_tolerance`], which assumes that
-    /// every reachable voter with disk space keeps up.
-    #[must_use]
-    pub fn failure_tolerance(&self) -> usize {
-        let voters = || self.members.iter().filter(|member| member.role != Role::Learner);
-        let available = voters().filter(|voter| voter.reachable && !voter.disk_full).count();
-        if self.has_quorum { available.saturating_sub(voters().count() / 2 + 1) } else { 0 }
-    }
-
     /// Returns the leader's ID if the leader is not responding to this node. Messages from the
     /// leader may still be arriving.
     #[must_use]

@@ -180,8 +180,6 @@ struct Inner {
     /// The reason that this node has not finished joining automatically.
     joining: parking_lot::Mutex<Option<String>>,
     orchestrated_size: parking_lot::Mutex<Option<OrchestratedSize>>,
-    /// Whether this node is stopping and waits for a standby to take its vote.
-    is_handing_over: std::sync::atomic::AtomicBool,
 }
 
 impl Service {
@@ -232,7 +230,6 @@ impl Service {
             restart_problems: parking_lot::Mutex::default(),
             joining: parking_lot::Mutex::default(),
             orchestrated_size: parking_lot::Mutex::default(),
-            is_handing_over: false.into(),
         };
         Service { inner: Arc::new(inner) }
     }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use llm_config_domain::{
     Applied, BootstrapCluster, Command, Feature, Node as Registration, Operation, Rejection, query,
 };
-use llm_config_proto::internal::IdentifyReply;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use openraft::metrics::{RaftMetrics, WaitError};
@@ -18,9 +17,8 @@ use uuid::Uuid;
 
 use crate::cluster::ping::ping_node;
 use crate::cluster::{
-    bootstrap, comparison, confirmed, disk_stall, election, full_disk, leader_change,
-    leader_failure, leader_transfer, lineage, links, log_retention, lost_files, membership, sweep,
-    upgrade, yielding,
+    bootstrap, comparison, confirmed, election, full_disk, hung_disk, leader_change,
+    leader_failure, lineage, links, log_retention, lost_files, membership, resign, sweep, upgrade,
 };
 use crate::error::StartError;
 use crate::node::Node;
@@ -31,10 +29,8 @@ use crate::storage::directory::Identity;
 use crate::types::Types;
 
 const INTERVAL: Duration = Duration::from_millis(250);
-const PING_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of consecutive ping rounds after which an unreachable leader steps down.
-const UNREACHABLE_ROUNDS_MAX: u32 = 3;
 /// The actor recorded for commands proposed by these tasks.
 const ACTOR: &str = "system";
 
@@ -53,8 +49,6 @@ impl BackgroundTasks {
             let mut ticks = tokio::time::interval(INTERVAL);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             let mut last_ping: Option<Instant> = None;
-            // Consecutive rounds in which most peers reported that they cannot reach this node.
-            let mut unreachable_rounds = 0;
             let mut identity_written = self.node.local.identity.cluster_id.is_some();
             loop {
                 ticks.tick().await;
@@ -64,24 +58,24 @@ impl BackgroundTasks {
                     // The ping activates the latest format if every member supports it. Do that
                     // first, because the cluster accepts writes as soon as it has an ID.
                     last_ping = Some(Instant::now());
-                    self.ping(&mut unreachable_rounds).await;
+                    self.ping().await;
                     self.propose_cluster_id().await;
                 }
                 self.register().await;
                 self.limit_change_log().await;
                 if last_ping.is_none_or(|at| at.elapsed() >= PING_INTERVAL) {
                     last_ping = Some(Instant::now());
-                    self.ping(&mut unreachable_rounds).await;
+                    self.ping().await;
                 }
             }
         };
-        // Run the stall detectors in separate tasks, because the futures below may block on disk I/O.
+        // Run the detectors in separate tasks, because the futures below may block on disk I/O.
         let mut tasks = JoinSet::new();
         let node = Arc::clone(&self.node);
-        tasks.spawn(async move { disk_stall::watch(&node).await });
+        tasks.spawn(async move { hung_disk::watch(&node).await });
         let node = Arc::clone(&self.node);
         tasks.spawn(async move {
-            futures::future::join(progress::watch(&node), yielding::watch(&node)).await;
+            futures::future::join(progress::watch(&node), resign::watch(&node)).await;
         });
         tasks.spawn(group::run(Arc::clone(&self.node)));
         tasks.spawn(stream::maintain(Arc::clone(&self.node)));
@@ -98,7 +92,6 @@ impl BackgroundTasks {
             () = confirmed::watch(&self.node) => {}
             () = election::watch(&self.node) => {}
             () = lost_files::watch(&self.node) => {}
-            () = full_disk::watch(&self.node) => {}
             () = leader_failure::watch_silence(&self.node) => {}
             () = self.watch_recovery() => {}
             _ = stop.wait_for(|stop| *stop) => {}
@@ -213,7 +206,7 @@ impl BackgroundTasks {
         propose::propose(&self.node, &command.into(), Instant::now() + PROPOSE_TIMEOUT).await.ok()
     }
 
-    async fn ping(&self, unreachable_rounds: &mut u32) {
+    async fn ping(&self) {
         let replay = *self.replay.borrow();
         let mut members = self.node.members();
         // A learner has no membership config until it receives its first snapshot, but it still
@@ -224,6 +217,7 @@ impl BackgroundTasks {
         let member_ids = members.keys().copied().collect();
         self.node.local.contacts.keep(&member_ids);
         self.node.local.progress.keep(&member_ids);
+        self.node.local.reports.keep(&member_ids);
         self.node.local.peers.keep(&member_ids);
         self.node.local.connections.prune(&member_ids);
         self.node.local.addresses.set_registered(members.clone());
@@ -247,21 +241,16 @@ impl BackgroundTasks {
         }
         comparison::compare(&self.node, &member_ids);
         let peers: BTreeSet<u64> = member_ids.into_iter().filter(|id| *id != own_id).collect();
-        // Learners have no say in who leads. Their own network or clocks may be the problem.
+        // Learners have no say in the time, because their own clocks may be the problem.
         let voters = self.node.voters();
         let voting_peers: BTreeSet<u64> =
             peers.iter().copied().filter(|id| voters.contains(*id)).collect();
-        let is_unreachable = is_unreachable_from_most(&voting_peers, replies.iter().flatten());
-        // Require several rounds, because a peer that just started has not reached any node yet.
-        *unreachable_rounds = if is_unreachable { *unreachable_rounds + 1 } else { 0 };
-        // A sole voter can't be deposed, and only learners can correct its clock.
+        // Only learners can correct a sole voter's clock.
         let has_sole_voter = voters.0.iter().all(|set| set.len() == 1);
         let clock_peers = if has_sole_voter { &peers } else { &voting_peers };
         // A node that doesn't know the members yet would take its own clock for a majority.
         if !members.is_empty() {
-            let ahead_ms = self.compare_clocks(clock_peers, replay);
-            let is_unreachable = *unreachable_rounds >= UNREACHABLE_ROUNDS_MAX;
-            self.transfer_if_unfit(clock_peers, ahead_ms, is_unreachable).await;
+            self.compare_clocks(clock_peers, replay);
         }
         if self.node.leads() {
             membership::resume_changes(&self.node).await;
@@ -295,50 +284,14 @@ impl BackgroundTasks {
         }
     }
 
-    /// Updates the cluster time after a round of pings that began in the state `replay`. Returns how far
-    /// the local clock is ahead of the majority.
-    fn compare_clocks(&self, peers: &BTreeSet<u64>, replay: Replay) -> i64 {
+    /// Updates the cluster time after a round of pings that began in the state `replay`.
+    fn compare_clocks(&self, peers: &BTreeSet<u64>, replay: Replay) {
         let local = &self.node.local;
         local.record_applied_time();
-        let ahead_ms = local.clocks.compare(peers);
+        local.clocks.compare(peers);
         // A round that began before the replay ended may have missed the peers that made it possible.
         let is_settled = replay != Replay::Running && replay == *self.replay.borrow();
         local.clocks.set_guess_settled(is_settled);
-        ahead_ms
-    }
-
-    /// Transfers leadership if this node's clock is skewed, its address has changed, or most peers
-    /// cannot reach it.
-    ///
-    /// - Log entries are stamped with cluster time regardless of skew, but the leader checks
-    ///   certificates and signs its uploads with the local clock.
-    /// - A leader cannot register its own new address, so another node has to take over.
-    /// - Followers must be able to reach the leader to forward writes and serve linearizable reads.
-    async fn transfer_if_unfit(&self, peers: &BTreeSet<u64>, ahead_ms: i64, is_unreachable: bool) {
-        let local = &self.node.local;
-        if peers.is_empty() || !self.node.leads() || lost_files::must_keep_leading(&self.node) {
-            return;
-        }
-        let reason = if ahead_ms != 0 {
-            tracing::error!(
-                ahead_ms,
-                "clock skew detected, transferring leadership; synchronize this node's clock"
-            );
-            "its clock is skewed"
-        } else if local.addresses.must_yield(local.node_id(), Instant::now()) {
-            tracing::info!(
-                address = local.addresses.own,
-                "local address changed, transferring leadership"
-            );
-            "its address changed"
-        } else if is_unreachable {
-            // Every other voter may be just as unreachable, so this transfer needs a backoff.
-            let reason = "most peers cannot reach it; check --advertise-raft and the firewall";
-            return yielding::attempt(&self.node, reason).await;
-        } else {
-            return;
-        };
-        leader_transfer::hand_over(&self.node, reason, Instant::now() + PROPOSE_TIMEOUT).await;
     }
 
     /// Updates the upgrade timer, and activates a format that needs no finalization once every member
@@ -403,28 +356,5 @@ impl BackgroundTasks {
             tokio::time::sleep(INTERVAL).await;
         }
         std::future::pending::<()>().await;
-    }
-}
-
-/// Returns whether most of `peers` report that they cannot reach this node.
-fn is_unreachable_from_most<'a>(
-    peers: &BTreeSet<u64>,
-    replies: impl Iterator<Item = &'a IdentifyReply>,
-) -> bool {
-    let failing = replies.filter(|reply| reply.cannot_reach_you && peers.contains(&reply.node_id));
-    failing.count() * 2 > peers.len()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn read_replicas_do_not_make_a_leader_unreachable() {
-        let failing =
-            |node_id| IdentifyReply { node_id, cannot_reach_you: true, ..Default::default() };
-        let voters = BTreeSet::from([2, 3]);
-        assert!(!is_unreachable_from_most(&voters, [3, 4, 5, 6].map(failing).iter()));
-        assert!(is_unreachable_from_most(&voters, [2, 3].map(failing).iter()));
     }
 }

@@ -32,11 +32,11 @@ const IDLE_CHECKS_PER_PERIOD: u32 = 10;
 pub(crate) struct Comparison {
     /// The latest digests reported by each peer.
     reported: Mutex<BTreeMap<u64, Vec<pb::StateChecksum>>>,
-    verdict: Mutex<Verdict>,
+    outcome: Mutex<Outcome>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct Outcome {
     /// Nodes with a state mismatch, mapped to the log index at which it was detected.
     pub(crate) differing: BTreeMap<u64, u64>,
     /// The subset of `differing` that disagrees with a majority of voters.
@@ -53,44 +53,44 @@ impl Comparison {
         self.reported.lock().insert(id, checksums);
     }
 
-    pub(crate) fn verdict(&self) -> Verdict {
-        self.verdict.lock().clone()
+    pub(crate) fn outcome(&self) -> Outcome {
+        self.outcome.lock().clone()
     }
 
     pub(crate) fn has_diverged(&self, id: u64) -> bool {
-        self.verdict.lock().diverged.contains(&id)
+        self.outcome.lock().diverged.contains(&id)
     }
 
-    /// Updates the verdict and returns its previous and new values.
+    /// Updates the outcome and returns its previous and new values.
     fn update(
         &self,
         (own_id, own_checksums): (u64, Vec<pb::StateChecksum>),
         members: &BTreeSet<u64>,
         voters: &Voters,
         now_ms: u64,
-    ) -> (Verdict, Verdict) {
+    ) -> (Outcome, Outcome) {
         let mut reported = self.reported.lock();
         reported.retain(|id, _| members.contains(id));
-        let mut verdict = self.verdict.lock();
-        let previous = verdict.clone();
-        verdict.differing.retain(|id, _| members.contains(id));
-        verdict.diverged.retain(|id| members.contains(id));
+        let mut outcome = self.outcome.lock();
+        let previous = outcome.clone();
+        outcome.differing.retain(|id, _| members.contains(id));
+        outcome.diverged.retain(|id| members.contains(id));
         for pb::StateChecksum { index, digest } in own_checksums {
             let at_index = |(id, checksums): (&u64, &Vec<pb::StateChecksum>)| {
                 Some((*id, checksums.iter().find(|other| other.index == index)?.digest.clone()))
             };
             let digests = reported.iter().filter_map(at_index).chain([(own_id, digest)]).collect();
-            let majority = verdict.evaluate(index, &digests, voters);
-            if majority.contains(&own_id) && verdict.last_agreement.is_none_or(|(at, _)| at < index)
+            let majority = outcome.evaluate(index, &digests, voters);
+            if majority.contains(&own_id) && outcome.last_agreement.is_none_or(|(at, _)| at < index)
             {
-                verdict.last_agreement = Some((index, now_ms));
+                outcome.last_agreement = Some((index, now_ms));
             }
         }
-        (previous, verdict.clone())
+        (previous, outcome.clone())
     }
 }
 
-impl Verdict {
+impl Outcome {
     /// Evaluates the digests for one log index. Returns the nodes whose digest matches a majority
     /// of voters.
     fn evaluate(
@@ -122,10 +122,10 @@ impl Verdict {
 pub(crate) fn compare(node: &Node, members: &BTreeSet<u64>) {
     let local = &node.local;
     let own = (local.node_id(), local.state.checksums.to_proto());
-    let (previous, verdict) =
+    let (previous, outcome) =
         local.comparison.update(own, members, &node.voters(), local.clocks.now_ms());
-    for (&id, &index) in &verdict.differing {
-        if !verdict.diverged.contains(&id) {
+    for (&id, &index) in &outcome.differing {
+        if !outcome.diverged.contains(&id) {
             if !previous.differing.contains_key(&id) {
                 tracing::warn!(node = id, index, "state mismatch detected; no majority yet");
             }
@@ -142,7 +142,7 @@ pub(crate) fn compare(node: &Node, members: &BTreeSet<u64>) {
             );
         }
     }
-    for id in previous.differing.keys().filter(|id| !verdict.differing.contains_key(id)) {
+    for id in previous.differing.keys().filter(|id| !outcome.differing.contains_key(id)) {
         tracing::info!(node = id, "state mismatch resolved");
     }
 }
@@ -187,34 +187,34 @@ mod tests {
     const NONE: [u64; 0] = [];
 
     /// Runs `comparisons` with voters `1..=voters` and returns the differing and diverged nodes.
-    fn verdict(voters: u64, comparisons: &[&[(u64, u8)]]) -> (Vec<u64>, Vec<u64>) {
-        let (mut verdict, voters) = (Verdict::default(), Voters(vec![(1..=voters).collect()]));
+    fn outcome(voters: u64, comparisons: &[&[(u64, u8)]]) -> (Vec<u64>, Vec<u64>) {
+        let (mut outcome, voters) = (Outcome::default(), Voters(vec![(1..=voters).collect()]));
         for (index, digests) in comparisons.iter().enumerate() {
             let digests = digests.iter().map(|(id, digest)| (*id, vec![*digest].into())).collect();
-            verdict.evaluate(index as u64, &digests, &voters);
+            outcome.evaluate(index as u64, &digests, &voters);
         }
-        (verdict.differing.into_keys().collect(), verdict.diverged.into_iter().collect())
+        (outcome.differing.into_keys().collect(), outcome.diverged.into_iter().collect())
     }
 
     #[test]
     fn divergence_requires_voter_majority() {
-        assert_eq!(verdict(3, &[&[(1, 7), (2, 7), (3, 7)]]).0, NONE);
-        assert_eq!(verdict(3, &[&[(1, 7), (2, 7)]]).0, NONE, "node 3 has not reported");
-        assert_eq!(verdict(3, &[&[(1, 7), (2, 7), (3, 8)]]), (vec![3], vec![3]));
-        assert_eq!(verdict(5, &[&[(1, 7), (2, 7), (3, 8), (4, 7), (5, 8)]]).1, [3, 5]);
-        assert_eq!(verdict(1, &[&[(1, 7), (2, 8), (3, 8)]]).1, [2, 3], "learners do not count");
+        assert_eq!(outcome(3, &[&[(1, 7), (2, 7), (3, 7)]]).0, NONE);
+        assert_eq!(outcome(3, &[&[(1, 7), (2, 7)]]).0, NONE, "node 3 has not reported");
+        assert_eq!(outcome(3, &[&[(1, 7), (2, 7), (3, 8)]]), (vec![3], vec![3]));
+        assert_eq!(outcome(5, &[&[(1, 7), (2, 7), (3, 8), (4, 7), (5, 8)]]).1, [3, 5]);
+        assert_eq!(outcome(1, &[&[(1, 7), (2, 8), (3, 8)]]).1, [2, 3], "learners do not count");
         for voters in [2, 3, 5] {
-            assert_eq!(verdict(voters, &[&[(1, 7), (2, 8)]]), (vec![1, 2], vec![]));
+            assert_eq!(outcome(voters, &[&[(1, 7), (2, 8)]]), (vec![1, 2], vec![]));
         }
-        assert_eq!(verdict(3, &[&[(1, 7), (2, 8), (3, 9)]]), (vec![1, 2, 3], vec![]));
-        assert_eq!(verdict(3, &[&[(1, 7), (2, 8), (4, 8), (5, 8)]]).1, NONE);
+        assert_eq!(outcome(3, &[&[(1, 7), (2, 8), (3, 9)]]), (vec![1, 2, 3], vec![]));
+        assert_eq!(outcome(3, &[&[(1, 7), (2, 8), (4, 8), (5, 8)]]).1, NONE);
     }
 
     #[test]
     fn mismatch_persists_until_node_matches_majority() {
         let split: &[_] = &[(1, 7), (2, 7), (3, 8)];
-        assert_eq!(verdict(3, &[split, &[(1, 5), (2, 5)]]).1, [3], "node 3 has not reported again");
-        assert_eq!(verdict(3, &[split, &[(3, 5)]]).1, [3], "no other node matches node 3");
-        assert_eq!(verdict(3, &[split, &[(1, 5), (2, 5), (3, 5)]]), (vec![], vec![]));
+        assert_eq!(outcome(3, &[split, &[(1, 5), (2, 5)]]).1, [3], "node 3 has not reported again");
+        assert_eq!(outcome(3, &[split, &[(3, 5)]]).1, [3], "no other node matches node 3");
+        assert_eq!(outcome(3, &[split, &[(1, 5), (2, 5), (3, 5)]]), (vec![], vec![]));
     }
 }

@@ -1,36 +1,30 @@
-//! Pauses replication to a node with a full disk, so that the cluster can keep accepting writes.
+//! Pauses replication to a node that is out of space, so that the cluster can keep accepting writes.
 //!
 //! Every message from the leader says whether a majority of the voters is reachable and has disk
 //! space. If so, a full node gives up leadership and rejects entries and snapshots. It still votes
 //! and responds to heartbeats, so Raft treats it as a slow follower. If not, the leader rejects new
 //! values, and full nodes use their reserve to commit the deletes that free space.
+//!
+//! A voter also pauses at its quota, if a majority has room in larger quotas. A learner continues past
+//! its quota, because it doesn't block writes.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
-use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
+use crate::fitness::{Evidence, Members};
 use crate::node::Node;
 
-const INTERVAL: Duration = Duration::from_millis(250);
-
-/// Publishes the leader's decision, and moves leadership off a full disk. Runs until dropped.
-pub(crate) async fn watch(node: &Node) {
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        if !node.leads() {
-            continue;
-        }
-        node.local.majority_has_space.store(node.majority_has_space(), Ordering::Relaxed);
-        // A full node may have won the election because no other node had the latest entries.
-        if node.must_pause(node.local.node_id()) && leader_transfer::has_caught_up_voter(node) {
-            tracing::error!("disk is full, transferring leadership; free up disk space");
-            node.space.is_handing_over.store(true, Ordering::Relaxed);
-            let deadline = Instant::now() + TRANSFER_TIMEOUT;
-            leader_transfer::hand_over(node, "its disk is full", deadline).await;
-            leader_transfer::finish_writes(node).await;
-            node.space.is_handing_over.store(false, Ordering::Relaxed);
-        }
-    }
+/// Updates the decisions that this leader's messages carry.
+pub(crate) fn publish(node: &Node, members: &Members) {
+    node.local.majority_has_space.store(node.majority_has_space(), Ordering::Relaxed);
+    let voters = node.voters();
+    let can_pause = |member: &Evidence| {
+        let has_room = |id: &u64| members[id].responds && members[id].has_room_beyond(member);
+        let majority_has_room =
+            voters.is_majority(&members.keys().copied().filter(has_room).collect());
+        member.seat.votes() && !member.is_older_release && majority_has_room
+    };
+    let ids = members.iter().filter(|(_, member)| can_pause(member)).map(|(id, _)| *id);
+    *node.local.smaller_quotas.lock() = ids.collect();
 }
 
 /// Returns whether this node must not store entries or snapshots from the leader.

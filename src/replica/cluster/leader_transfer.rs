@@ -1,12 +1,12 @@
-//! Transfers leadership before a leader shuts down, so that writes are delayed by a round trip
-//! rather than an election timeout.
+//! Chooses a leader's successor and transfers leadership to it, so that writes are delayed by a round
+//! trip rather than an election timeout.
 //!
-//! The target is the voter with the most up-to-date log among those that responded recently. Once a
-//! transfer has started, the Raft core stops accepting entries. Later writes are guaranteed not to
+//! Once a transfer has started, the Raft core stops accepting entries. Later writes are guaranteed not to
 //! be appended, so `propose` retries them on the new leader. Earlier entries are part of the log
 //! that the new leader must have, so they are committed and acknowledged. If no voter takes over
 //! within an election timeout, the Raft core starts an election.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 
 use crate::cluster::{election, leader_change};
+use crate::fitness::{self, Assessment, Verdict};
 use crate::node::Node;
-use crate::progress;
 use crate::types::Types;
 
 /// Timeout for a leadership transfer. When it expires, the node shuts down anyway.
@@ -24,7 +24,7 @@ pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of entries the target may lag behind. It can catch up on this many within its
 /// election timeout.
-const LAG_MAX: u64 = 1_000;
+pub(crate) const LAG_MAX: u64 = 1_000;
 /// Lag below this threshold is ignored, because under load every voter is missing the in-flight
 /// entries.
 const LAG_EQUAL: u64 = 100;
@@ -85,16 +85,6 @@ fn takeover_timeout(node: &Node) -> Duration {
     node.local.tuning.election_timeout_max.max(election::duration(node))
 }
 
-/// Returns whether another voter is ready to take over immediately.
-pub(crate) fn has_responsive_voter(node: &Node) -> bool {
-    best_voter(node, &BTreeSet::new()).is_some_and(|best| best.recent)
-}
-
-/// Like [`has_responsive_voter`], but also requires that the voter's log is nearly complete.
-pub(crate) fn has_caught_up_voter(node: &Node) -> bool {
-    best_voter(node, &BTreeSet::new()).is_some_and(|best| best.recent && best.lag <= LAG_MAX)
-}
-
 /// Waits for writes forwarded by other nodes to complete.
 pub(crate) async fn finish_writes(node: &Node) {
     let deadline = Instant::now() + FINISH_TIMEOUT;
@@ -127,9 +117,9 @@ async fn candidate(
 ) -> Option<u64> {
     let wait_until = deadline.min(Instant::now() + node.local.tuning.election_timeout_max);
     loop {
-        let best = best_voter(node, previous_targets);
+        let best = successors(node).into_iter().find(|voter| !previous_targets.contains(&voter.id));
         let must_wait = match &best {
-            Some(best) => best.lag > LAG_MAX,
+            Some(best) => !best.is_caught_up(),
             None => has_untried(node, previous_targets),
         };
         if !must_wait || Instant::now() >= wait_until {
@@ -147,70 +137,86 @@ fn has_untried(node: &Node, previous_targets: &BTreeSet<u64>) -> bool {
     metrics.membership_config.voter_ids().any(|id| id != own_id && !previous_targets.contains(&id))
 }
 
-/// A sort key that ranks voters as transfer targets. Higher is better.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+/// A voter that could take over the lead.
+pub(crate) struct Successor {
+    pub(crate) id: u64,
+    pub(crate) assessment: Assessment,
+    /// The number of this node's entries that the voter is missing.
+    pub(crate) lag: u64,
     /// Whether the voter responded within the minimum election timeout.
-    recent: bool,
-    /// The voter's match index, capped so that the last [`LAG_EQUAL`] entries are ignored.
-    matched: u64,
-    /// Tie-breaker that rotates leadership to the next lower ID, wrapping around to the highest.
-    rotation: (bool, u64),
+    pub(crate) is_responsive: bool,
 }
 
-struct Target {
-    id: u64,
-    lag: u64,
-    /// See [`Rank::recent`].
-    recent: bool,
-}
+impl Successor {
+    /// Returns whether the voter can receive its missing entries before its election times out.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.lag <= LAG_MAX
+    }
 
-impl Rank {
-    fn new(own_id: u64, id: u64, last: u64, match_index: u64, recent: bool) -> Self {
-        Self {
-            recent,
-            matched: match_index.min(last.saturating_sub(LAG_EQUAL)),
-            rotation: (id < own_id, id),
-        }
+    /// Returns a sort key in which higher is better.
+    fn rank(&self, own_id: u64) -> impl Ord + use<> {
+        let verdict = match self.assessment.verdict {
+            // The voter's report may be a second old, and its lag is better proof.
+            Verdict::Unproven => Verdict::Fit,
+            verdict => verdict,
+        };
+        let lag = Reverse(self.lag.max(LAG_EQUAL));
+        // Among equals, the lead moves to the next lower ID, and wraps around to the highest.
+        let rotation = (self.id < own_id, self.id);
+        (self.is_responsive, verdict.is_available(), lag, verdict, rotation)
     }
 }
 
-/// Returns the highest-ranked voter that responded recently, excluding this node.
-fn best_voter(node: &Node, previous_targets: &BTreeSet<u64>) -> Option<Target> {
-    let avoids_full_disks = node.majority_has_space();
+/// Returns the other voters that store entries and have recently accepted this leader, best first.
+pub(crate) fn successors(node: &Node) -> Vec<Successor> {
+    let assessments = fitness::assess_others(node, fitness::evidence(node));
     let metrics = node.raft.metrics();
     let metrics = metrics.borrow_watched();
-    let own_id = node.local.node_id();
     let tuning = &node.local.tuning;
-    let last = metrics.last_log_index.unwrap_or_default();
-    let replication = metrics.replication.as_ref()?;
-    metrics
-        .membership_config
-        .voter_ids()
-        .filter(|id| *id != own_id && !previous_targets.contains(id))
-        .filter(|id| !node.local.comparison.has_diverged(*id) && !progress::is_stuck(node, *id))
-        .filter(|id| !(avoids_full_disks && node.space.is_peer_disk_full(*id)))
-        .filter_map(|id| {
-            let age = node.local.followers.accepted(id, metrics.current_term)?.elapsed();
-            let match_index = replication.get(&id)?.map_or(0, |id| id.index);
-            let rank = Rank::new(own_id, id, last, match_index, age <= tuning.election_timeout_min);
-            let best = Target { id, lag: last.saturating_sub(match_index), recent: rank.recent };
-            (age <= tuning.election_timeout_max * 2).then_some((rank, best))
-        })
-        .max_by_key(|(rank, _)| *rank)
-        .map(|(_, best)| best)
+    let describe = |id: u64| {
+        let assessment = *assessments.get(&id)?;
+        let silence = node.local.followers.accepted(id, metrics.current_term)?.elapsed();
+        if !assessment.verdict.stores_entries() || silence > tuning.election_timeout_max * 2 {
+            return None;
+        }
+        let match_index = metrics.replication.as_ref()?.get(&id)?.map_or(0, |id| id.index);
+        let lag = metrics.last_log_index.unwrap_or_default().saturating_sub(match_index);
+        let is_responsive = silence <= tuning.election_timeout_min;
+        Some(Successor { id, assessment, lag, is_responsive })
+    };
+    let mut successors: Vec<_> =
+        metrics.membership_config.voter_ids().filter_map(describe).collect();
+    successors.sort_by_key(|successor| Reverse(successor.rank(node.local.node_id())));
+    successors
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Each voter has an ID, a match index out of 10,000, and whether it is responsive.
     fn choose(own_id: u64, others: &[(u64, u64, bool)]) -> Option<u64> {
-        let last = 10_000;
-        let rank = |(id, matched, recent): &(u64, u64, bool)| {
-            (Rank::new(own_id, *id, last, *matched, *recent), *id)
+        let successor = |&(id, matched, is_responsive): &(u64, u64, bool)| Successor {
+            lag: 10_000 - matched,
+            is_responsive,
+            ..with_verdict(id, Verdict::Fit)
         };
-        others.iter().map(rank).max().map(|(_, id)| id)
+        others.iter().map(successor).max_by_key(|it| it.rank(own_id)).map(|it| it.id)
+    }
+
+    fn with_verdict(id: u64, verdict: Verdict) -> Successor {
+        let [failed_for, down_for, fit_for] = [Duration::ZERO; 3];
+        let assessment = Assessment { verdict, is_stopping: false, failed_for, down_for, fit_for };
+        Successor { id, assessment, lag: 0, is_responsive: true }
+    }
+
+    #[test]
+    fn prefers_the_better_verdict() {
+        for worse in
+            [Verdict::Unlinked, Verdict::Recovering, Verdict::Stopping, Verdict::WrongClock]
+        {
+            assert!(with_verdict(2, Verdict::Fit).rank(1) > with_verdict(3, worse).rank(1));
+        }
     }
 
     #[test]

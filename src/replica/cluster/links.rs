@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use llm_config_proto::internal as pb;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::metadata::MetadataValue;
 
-use crate::cluster::ping::root_cause;
+use crate::cluster::ping::{self, root_cause};
 use crate::network::connections::{Link, LinkProblem, PeerClient, Purpose};
 use crate::node::Node;
 
@@ -152,7 +151,7 @@ impl<'a> Probe<'a> {
     async fn call(&self, client: &mut PeerClient, padding: &[u8]) -> Result<(), String> {
         let Self { node, id, timeout, .. } = *self;
         // An older release treats the call as a ping.
-        let message = pb::IdentifyRequest { address: node.local.addresses.own.clone() };
+        let message = ping::request(node);
         let mut request = node.request(id, message, timeout * 2);
         let padding = MetadataValue::try_from(padding).map_err(|error| error.to_string())?;
         request.metadata_mut().insert(METADATA_KEY, padding);

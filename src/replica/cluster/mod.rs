@@ -17,20 +17,20 @@
 //!
 //! **Leader failover.** There are five cases, from least to most disruptive:
 //!
-//! - The leader shuts down, or its clock or disk fails. It transfers leadership to the voter with
-//!   the most up-to-date log ([`leader_transfer`]). Writes are delayed by one round trip.
+//! - The leader shuts down, or its disk fails. It transfers leadership to the best voter
+//!   ([`leader_transfer`]). Writes are delayed by one round trip.
 //! - The leader process exits, so connections to its port fail with "connection refused". A
 //!   follower that detects this releases the leader lease and starts an election immediately
 //!   ([`leader_failure`]).
 //! - The leader's machine or network fails. There is no connection error, so followers start an
 //!   election after the election timeout.
 //! - The leader's heartbeats arrive, but its writes are stuck. It asks another voter to campaign
-//!   ([`yielding`]).
+//!   ([`resign`]).
 //! - Disks are slow. A vote only counts once it is durable, so elections are extended to match disk
 //!   latency ([`election`]).
 //!
-//! In every case, the new leader is chosen by a regular Raft election with pre-vote. These
-//! optimizations only make the election start sooner.
+//! In every case, the new leader is chosen by a regular Raft election, which begins with a pre-vote
+//! unless the old leader asked for it. These optimizations only make the election start sooner.
 
 pub(crate) mod background;
 pub(crate) mod bootstrap;
@@ -39,9 +39,9 @@ pub(crate) mod clients;
 pub(crate) mod comparison;
 pub(crate) mod confirmed;
 mod discard;
-pub(crate) mod disk_stall;
 pub(crate) mod election;
 pub(crate) mod full_disk;
+pub(crate) mod hung_disk;
 pub(crate) mod leader_change;
 pub(crate) mod leader_failure;
 pub(crate) mod leader_transfer;
@@ -52,8 +52,8 @@ pub(crate) mod lost_files;
 pub(crate) mod membership;
 pub(crate) mod ping;
 pub(crate) mod reports;
+pub(crate) mod resign;
 pub(crate) mod safe_stop;
 mod sweep;
 pub(crate) mod upgrade;
 mod usage;
-pub(crate) mod yielding;

@@ -5,10 +5,11 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use llm_config_proto::internal as pb;
+use llm_config_proto::internal::identify_reply::StopState;
 use thiserror::Error;
 use tonic::Status;
 
-use crate::cluster::{confirmed, lineage, reports};
+use crate::cluster::{confirmed, lineage};
 use crate::error::StartError;
 use crate::network::connections::{PeerClient, Purpose};
 use crate::network::peer_identity;
@@ -82,6 +83,28 @@ pub(crate) async fn ping_voters(node: &Node) -> BTreeMap<u64, pb::IdentifyReply>
     futures::future::join_all(pings).await.into_iter().flatten().collect()
 }
 
+/// Tells the running members that this node is exiting, so that they don't count that as a failure.
+pub(crate) async fn announce_exit(node: &Node) {
+    if node.local.failure().is_some() {
+        return;
+    }
+    node.local.set_stop_state(StopState::Stopping);
+    let mut peers = node.members();
+    peers.retain(|id, _| *id != node.local.node_id() && node.local.reachable(*id));
+    let pings = peers.iter().map(|(id, address)| ping_node(node, *id, address));
+    // The responses don't matter, so a peer that has just failed must not delay the exit.
+    let timeout = node.local.tuning.heartbeat_interval * 2;
+    drop(tokio::time::timeout(timeout, futures::future::join_all(pings)).await);
+}
+
+pub(crate) fn request(node: &Node) -> pb::IdentifyRequest {
+    let is_stopping = node.local.stop_state() != StopState::Running;
+    pb::IdentifyRequest {
+        address: node.local.addresses.own.clone(),
+        is_stopping: Some(is_stopping),
+    }
+}
+
 async fn identify(
     node: &Node,
     id: u64,
@@ -89,7 +112,7 @@ async fn identify(
 ) -> Result<pb::IdentifyReply, PingError> {
     let timeout = PING_TIMEOUT_MIN.max(node.local.tuning.election_timeout_min)
         + node.local.progress.allowances.network();
-    let message = pb::IdentifyRequest { address: node.local.addresses.own.clone() };
+    let message = request(node);
     let call = client.identify(node.request(id, message, timeout * 2));
     let reply = tokio::time::timeout(timeout, call)
         .await
@@ -156,18 +179,20 @@ fn record(
     if reply.wall_clock_ms > 0 {
         node.local.clocks.record(id, sent_at, reply.wall_clock_ms);
     }
-    // A node with a stalled disk cannot participate in a quorum.
+    // A node with a hung disk cannot participate in a quorum.
     if !reply.disk_stalled {
         node.local.contacts.record_contact(id);
     }
     // A new data directory has nothing to compare yet. Bootstrap decides whether it is allowed to
     // replace a previous one.
     if node.local.cluster_id().is_some() {
-        node.local.progress.record_ping(id, &reply);
+        node.local.progress.record_applied(reply.progress.unwrap_or_default().applied_index);
         confirmed::check(node, id, &reply);
         confirmed::learn(node, reply.disks.take().unwrap_or_default());
     }
-    reports::record(node, id, sent_at, reply.report.clone());
+    let has_wrong_clock =
+        reply.wall_clock_ms > 0 && node.local.clocks.is_wrong(reply.wall_clock_ms);
+    node.local.reports.record(id, &reply, has_wrong_clock);
     node.space.record_peer(id, reply.storage_full, reply.disk_full);
     node.local.comparison.record(id, std::mem::take(&mut reply.checksums));
     reply

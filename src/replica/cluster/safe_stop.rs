@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 use llm_config_proto::internal::IdentifyReply;
 use llm_config_proto::internal::identify_reply::StopState;
 
-use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::ping::ping_voters;
+use crate::fitness::{self, Members};
 use crate::node::Node;
-use crate::peers::voters::Voters;
 
 /// How long waiting must appear pointless before the node stops. This outlasts an election and a
 /// lost ping.
@@ -35,20 +34,21 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
         let voters = node.voters();
         let members = node.members();
         let is_needed = voters.contains(own_id) && !voters.is_majority(&BTreeSet::from([own_id]));
-        if !is_needed || node.stalled().is_some() {
+        if !is_needed || node.hung_disk().is_some() {
             return;
         }
         let replies = ping_voters(node).await;
-        if keeps_quorum(&voters, &replies) {
+        let others = dependable(node, &replies);
+        if voters.is_majority(&others) {
             node.local.set_stop_state(StopState::Stopping);
-            if keeps_quorum(&voters, &ping_voters(node).await) {
+            if voters.is_majority(&dependable(node, &ping_voters(node).await)) {
                 return;
             }
             node.local.set_stop_state(StopState::Requested);
         }
         // If every running voter was told to stop, the whole cluster is being shut down.
-        let mut staying = replies.values().filter(|reply| reply.stop_state() == StopState::Running);
-        let is_pointless = staying.clone().next().is_none() || !has_quorum();
+        let is_any_staying = replies.values().any(|reply| reply.stop_state() == StopState::Running);
+        let is_pointless = !is_any_staying || !has_quorum();
         if has_lasted(&mut pointless_since, is_pointless, POINTLESS_FOR)
             || has_lasted(&mut two_members_since, members.len() == 2, TWO_MEMBERS_WAIT)
         {
@@ -56,9 +56,8 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
         }
         if logged_at.is_none_or(|at: Instant| at.elapsed() >= Duration::from_secs(60)) {
             logged_at = Some(Instant::now());
-            let available = available(&replies);
             let is_unavailable =
-                |id: &&u64| **id != own_id && voters.contains(**id) && !available.contains(id);
+                |id: &&u64| **id != own_id && voters.contains(**id) && !others.contains(id);
             let unavailable: Vec<_> = members.keys().filter(is_unavailable).collect();
             tracing::warn!(
                 ?unavailable,
@@ -66,33 +65,30 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
                  unavailable nodes back, or send another signal to stop now"
             );
         }
-        // An orchestrator may stop updating a terminating node's files, so another node has to
-        // decide which members to retire.
-        if let Some(successor) = staying.find(|reply| !reply.lagging).filter(|_| node.leads()) {
-            let deadline = Instant::now() + TRANSFER_TIMEOUT;
-            leader_transfer::transfer_to(node, successor.node_id, "it is shutting down", deadline)
-                .await;
-        }
         tokio::time::sleep(Duration::from_millis(rand::random_range(250..1_000))).await;
     }
 }
 
-fn available(replies: &Replies) -> BTreeSet<u64> {
-    let is_available = |reply: &&IdentifyReply| {
-        reply.stop_state() != StopState::Stopping && !reply.lagging && !reply.disk_stalled
-    };
-    replies.values().filter(is_available).map(|reply| reply.node_id).collect()
+/// Returns the other members on which the quorum can depend, given the latest round of pings.
+fn dependable(node: &Node, replies: &Replies) -> BTreeSet<u64> {
+    let mut members = fitness::evidence(node);
+    discount(&mut members, replies);
+    let mut assessments = fitness::assess_others(node, members);
+    assessments.retain(|_, assessment| assessment.verdict.is_dependable());
+    assessments.into_keys().collect()
 }
 
-/// Returns whether the other voters include a majority that is up to date, stays running, and is
-/// connected.
-fn keeps_quorum(voters: &Voters, replies: &Replies) -> bool {
-    let available = available(replies);
-    let reaches_majority = |id: &u64| {
-        let is_reachable = |peer: &u64| !replies[id].unreachable.contains(peer);
-        voters.is_majority(&available.iter().copied().filter(is_reachable).collect())
-    };
-    voters.is_majority(&available.iter().copied().filter(reaches_majority).collect())
+/// Adapts the evidence to the question whether the quorum survives this node's exit.
+fn discount(members: &mut Members, replies: &Replies) {
+    for (id, member) in members {
+        // Only a response from after this node's announcement shows that the peer will wait.
+        let reply = replies.get(id);
+        member.responds = reply.is_some();
+        member.is_stopping = reply.is_some_and(|reply| reply.stop_state() == StopState::Stopping);
+        // A full node that isn't paused keeps the quorum, and adding space needs a restart.
+        member.is_disk_full = false;
+        member.is_quota_full = false;
+    }
 }
 
 /// Returns whether `condition` has been true at every call for `duration`.
@@ -104,14 +100,23 @@ fn has_lasted(since: &mut Option<Instant>, condition: bool, duration: Duration) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::reports::Reports;
+    use crate::fitness::{History, judge};
+    use crate::peers::voters::Voters;
 
     fn running(node_id: u64) -> IdentifyReply {
         IdentifyReply { node_id, ..IdentifyReply::default() }
     }
 
     fn is_safe(voters: u64, replies: impl IntoIterator<Item = IdentifyReply>) -> bool {
-        let replies = replies.into_iter().map(|reply| (reply.node_id, reply)).collect();
-        keeps_quorum(&Voters(vec![(1..=voters).collect()]), &replies)
+        let replies: Replies = replies.into_iter().map(|reply| (reply.node_id, reply)).collect();
+        let reports = Reports::default();
+        replies.iter().for_each(|(id, reply)| reports.record(*id, reply, false));
+        let mut members = (2..=voters).map(|id| (id, reports.evidence(id))).collect();
+        discount(&mut members, &replies);
+        let verdicts = judge(&members, &History::new(Duration::MAX));
+        let dependable = members.into_keys().filter(|id| verdicts[id].is_dependable());
+        Voters(vec![(1..=voters).collect()]).is_majority(&dependable.collect())
     }
 
     #[test]
@@ -122,6 +127,9 @@ mod tests {
         assert!(!is_safe(5, [running(2), running(3)]));
         let requested = IdentifyReply { stop_state: StopState::Requested.into(), ..running(3) };
         assert!(is_safe(3, [running(2), requested]));
+        let larger = IdentifyReply { quota_bytes: 2, ..running(2) };
+        let full = IdentifyReply { quota_bytes: 1, quota_full: true, ..running(3) };
+        assert!(is_safe(3, [larger, full]), "the operator is raising the quota");
         for third in [
             IdentifyReply { stop_state: StopState::Stopping.into(), ..running(3) },
             IdentifyReply { lagging: true, ..running(3) },

@@ -123,7 +123,7 @@ impl Peer {
 
     fn report(&self, purpose: Purpose, error: &dyn std::fmt::Display) {
         // A paused node rejects data on purpose.
-        if !is_disk_full(&self.local, self.target) {
+        if !is_out_of_space(&self.local, self.target) {
             self.local.connections.call_failed(&self.link(), purpose, &error.to_string());
         }
     }
@@ -216,20 +216,26 @@ impl Peer {
         tokio::spawn(async move {
             if let Ok(Ok(reply)) = late_call.await
                 && let Some(local) = local.upgrade()
-                && local.is_voter(target)
                 && reply.get_ref().kind() == pb::append_reply::Kind::Success
-                && local.progress.record_late_response(target, reply.get_ref().activity)
             {
-                local.contacts.record_contact(target);
-                local.followers.accept(target, term, sent, None);
+                let activity = reply.get_ref().activity;
+                if !local.is_voter(target) {
+                    // A learner's slow link must not extend the voters' deadlines.
+                    local.progress.record_activity(target, activity);
+                } else if local.progress.record_late_response(target, activity) {
+                    local.contacts.record_contact(target);
+                    local.followers.accept(target, term, sent, None);
+                }
             }
         });
         Err(timed_out("heartbeat"))
     }
 }
 
-fn is_disk_full(local: &Local, peer: u64) -> bool {
-    local.reports.lock().get(&peer).is_some_and(|(_, report)| report.disk_full)
+fn is_out_of_space(local: &Local, peer: u64) -> bool {
+    let has_smaller_quota = local.smaller_quotas.lock().contains(&peer);
+    local.reports.is_disk_full(peer)
+        || (has_smaller_quota && local.reports.evidence(peer).is_quota_full)
 }
 
 fn append_to_proto(
@@ -261,6 +267,7 @@ fn append_to_proto(
         is_stalled: local.progress.is_stalled(),
         yields: local.yields.to_proto(),
         is_reply_optional: false,
+        smaller_quotas: local.smaller_quotas.lock().clone(),
     }
 }
 
@@ -312,7 +319,9 @@ impl NetBackoff<Types> for Peer {
         let (local, target) = (Arc::clone(&self.local), self.target);
         // Each attempt reads entries or a snapshot, and a disk can stay full for days.
         let steady =
-            std::iter::repeat_with(move || if is_disk_full(&local, target) { 1_000 } else { 150 });
+            std::iter::repeat_with(
+                move || if is_out_of_space(&local, target) { 1_000 } else { 150 },
+            );
         Some(Backoff::new([20, 40, 80].into_iter().chain(steady).map(Duration::from_millis)))
     }
 }

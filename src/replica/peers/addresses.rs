@@ -7,13 +7,8 @@
 //! has to pass the new addresses at startup.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-
-/// How long a leader with a changed address waits before stepping down again. It may have been
-/// reelected because its successor failed.
-const YIELD_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct Addresses {
@@ -26,8 +21,6 @@ pub(crate) struct Addresses {
     claimed: Mutex<BTreeMap<u64, String>>,
     /// Addresses registered in the Raft membership.
     registered: Mutex<BTreeMap<u64, String>>,
-    /// When this node last stepped down so that another leader could update its address.
-    last_yield: Mutex<Option<Instant>>,
 }
 
 impl Addresses {
@@ -61,18 +54,9 @@ impl Addresses {
         self.registered.lock().get(&id).cloned()
     }
 
-    /// Returns whether this node should step down because its address has changed. A leader cannot
-    /// verify its own address.
-    pub(crate) fn must_yield(&self, id: u64, now: Instant) -> bool {
-        if self.registered_address(id).is_none_or(|address| address == self.own) {
-            return false;
-        }
-        let mut last_yield = self.last_yield.lock();
-        let is_due = last_yield.is_none_or(|at| now.duration_since(at) >= YIELD_INTERVAL);
-        if is_due {
-            *last_yield = Some(now);
-        }
-        is_due
+    /// Returns whether this node, which has the ID `own_id`, is registered at another address.
+    pub(crate) fn has_moved(&self, own_id: u64) -> bool {
+        self.registered.lock().get(&own_id).is_some_and(|address| *address != self.own)
     }
 
     /// Records the address advertised by a peer.
@@ -111,15 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn leader_yields_until_new_address_is_registered() {
+    fn node_has_moved_until_its_new_address_is_registered() {
         let addresses = Addresses::new("new:1".into(), BTreeMap::new());
-        let start = Instant::now();
-        assert!(!addresses.must_yield(1, start));
+        assert!(!addresses.has_moved(1));
         addresses.set_registered([(1, "old:1".to_owned())].into());
-        assert!(addresses.must_yield(1, start) && !addresses.must_yield(1, start));
-        assert!(addresses.must_yield(1, start + YIELD_INTERVAL));
+        assert!(addresses.has_moved(1));
         addresses.set_registered([(1, "new:1".to_owned())].into());
-        assert!(!addresses.must_yield(1, start + YIELD_INTERVAL * 2));
+        assert!(!addresses.has_moved(1));
     }
 
     #[test]

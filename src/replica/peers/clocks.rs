@@ -166,10 +166,14 @@ impl Clocks {
         self.update(|state| state.record_vote(Reading::of_local_clock(), clock_ms));
     }
 
-    /// Compares the local clock with peer clocks. Returns how far it is ahead of the majority, or 0
-    /// if no majority agrees, because another node's clock is then no more trustworthy.
-    pub(crate) fn compare(&self, others: &BTreeSet<u64>) -> i64 {
-        self.update(|state| state.compare(others, Reading::of_local_clock()))
+    /// Compares the local clock with peer clocks, and updates cluster time.
+    pub(crate) fn compare(&self, others: &BTreeSet<u64>) {
+        self.update(|state| state.compare(others, Reading::of_local_clock()));
+    }
+
+    /// Returns whether a reading that has just arrived differs from the time that a majority agreed on.
+    pub(crate) fn is_wrong(&self, clock_ms: u64) -> bool {
+        self.published.is_agreed() && self.now_ms().abs_diff(clock_ms) >= AGREE_MS
     }
 
     /// Returns how far the local clock was ahead of cluster time at the last comparison.
@@ -230,12 +234,11 @@ impl State {
         }
     }
 
-    fn compare(&mut self, others: &BTreeSet<u64>, own: Reading) -> i64 {
+    fn compare(&mut self, others: &BTreeSet<u64>, own: Reading) {
         self.others.retain(|id, _| others.contains(id));
         let others_now = self.others.values().map(|reading| reading.at_instant(own.at));
         let clocks: Vec<u64> = std::iter::once(own.ms).chain(others_now).collect();
         let agreed = majority(others.len() + 1, &clocks).map(|ms| Reading { ms, ..own });
-        let mut ahead_of_majority_ms = 0;
         match agreed {
             Some(agreed) if self.basis == Basis::Majority && self.is_jump(agreed) => {
                 self.basis = Basis::UnconfirmedJump;
@@ -243,7 +246,6 @@ impl State {
             Some(agreed) => {
                 self.cluster = Some(agreed);
                 self.basis = Basis::Majority;
-                ahead_of_majority_ms = own.ahead_of(agreed);
             }
             None if self.basis == Basis::Guess => self.cluster = Some(self.guess(own, &clocks)),
             // Without a majority, keep extrapolating the previous cluster time.
@@ -256,7 +258,6 @@ impl State {
         // Report the offset even without a majority, or clocks that all differ would raise no alert.
         let ahead_ms = self.time().map_or(0, |cluster| own.ahead_of(cluster));
         self.ahead_ms = if ahead_ms.unsigned_abs() < AGREE_MS { 0 } else { ahead_ms };
-        ahead_of_majority_ms
     }
 
     /// Returns the earliest of `clocks` and the previous guess, because a time that is too late
@@ -320,7 +321,8 @@ mod tests {
         for id in [2, 3] {
             clocks.record(id, sent_at, local_ms - HOUR);
         }
-        assert!(clocks.compare(&BTreeSet::from([2, 3])) > 3_590_000);
+        clocks.compare(&BTreeSet::from([2, 3]));
+        assert!(clocks.ahead_ms() > 3_590_000 && clocks.is_wrong(local_ms));
         assert!(clocks.now_ms() < local_ms - 3_590_000);
     }
 
@@ -338,13 +340,15 @@ mod tests {
         for id in [2, 3] {
             state.others.insert(id, reading(0, 0));
         }
-        assert_eq!(state.compare(&members, reading(0, 0)), 0);
+        state.compare(&members, reading(0, 0));
+        assert_eq!(state.ahead_ms, 0);
         // Node 3 is down, and the local clock jumps after node 2 responds.
         state.others.insert(2, reading(60, 0));
-        assert_eq!(state.compare(&members, reading(61, HOUR)), HOUR.cast_signed());
+        state.compare(&members, reading(61, HOUR));
+        assert_eq!(state.ahead_ms, HOUR.cast_signed());
         assert_eq!(time(&state, 62), NOW + 62_000);
         // Nodes 2 and 3 were replaced, and the new members have not responded yet.
-        assert_eq!(state.compare(&BTreeSet::from([4, 5]), reading(63, HOUR)), 0);
+        state.compare(&BTreeSet::from([4, 5]), reading(63, HOUR));
         assert_eq!(time(&state, 64), NOW + 64_000);
     }
 

@@ -1,5 +1,5 @@
-//! Decides whether writes complete and whether each node keeps up. Readiness, health, failure
-//! tolerance, safe shutdown and the alerts all use these results.
+//! Decides whether writes complete and whether this node keeps up. Readiness, health, the alerts and
+//! the members' verdicts (see `fitness`) all use these results.
 //!
 //! # Overview
 //!
@@ -14,18 +14,14 @@
 //! is behind, so an outage of writes never takes cached reads out of a load balancer.
 //!
 //! **Writes are stalled** if the leader's pending entries are stuck. The leader says so in every
-//! message, so that no node reports a quorum, and it yields (see `cluster::yielding`). The next
+//! message, so that no node reports a quorum, and it resigns (see `cluster::resign`). The next
 //! leader inherits the stall until it applies an entry. A follower also reports a stall if a broken
 //! link keeps its writes from reaching the leader.
-//!
-//! **A voter is available** if it responds, has disk space, keeps up, and can connect to the other
-//! available voters ([`tolerance`]).
 //!
 //! Progress also excuses late heartbeats ([`slowness`]).
 
 mod slowness;
 mod timers;
-mod tolerance;
 mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,12 +30,12 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use crate::cluster::{election, links};
+use crate::cluster::{election, full_disk};
+use crate::fitness;
 use crate::node::Node;
 use crate::peers::voters::Voters;
 use slowness::{Congestion, Traffic};
 use timers::{Follower, Leadership, Observation, Timers};
-use tolerance::BrokenLinks;
 pub(crate) use tracker::Tracker;
 
 const TICKS_PER_TIMEOUT: u32 = 20;
@@ -87,7 +83,7 @@ impl std::fmt::Display for WriteStall {
     }
 }
 
-/// Updates the node's [`Tracker`] until dropped.
+/// Updates the node's [`Tracker`] and its history of the members until dropped.
 ///
 /// Time is counted in ticks. A suspended process makes no progress, but that says nothing about its
 /// peers or its connections.
@@ -95,7 +91,6 @@ pub(crate) async fn watch(node: &Node) {
     let timeout = node.local.tuning.progress_timeout();
     let tick = timeout / TICKS_PER_TIMEOUT;
     let mut timers = Timers::new(tick);
-    let mut broken_links = BrokenLinks::default();
     let mut congestion = Congestion::default();
     let tracker = &node.local.progress;
     loop {
@@ -108,9 +103,12 @@ pub(crate) async fn watch(node: &Node) {
         // A slow disk delays every step, and is reported separately.
         let disk_allowance = election::disk_allowance(node);
         tracker.allowances.set(if is_congested { timeout } else { Duration::ZERO }, disk_allowance);
-        let verdict = timers.tick(observe(node), timeout + disk_allowance);
-        let unlinked = broken_links.tick(&failing_links(node), TICKS_PER_TIMEOUT);
-        tracker.publish(verdict, unlinked);
+        tracker.publish(timers.tick(observe(node), timeout + disk_allowance));
+        let members = fitness::evidence(node);
+        node.local.history.lock().tick(&members, tick);
+        if node.leads() {
+            full_disk::publish(node, &members);
+        }
     }
 }
 
@@ -136,7 +134,8 @@ fn observe(node: &Node) -> Observation {
     let leadership = (metrics.state == ServerState::Leader && has_lease).then(|| {
         let follower = |(&id, matched): (&u64, &Option<crate::types::LogId>)| {
             let is_local = id == local.node_id();
-            let is_running = if is_local { node.stalled().is_none() } else { local.reachable(id) };
+            let is_running =
+                if is_local { node.hung_disk().is_none() } else { local.reachable(id) };
             let matched = matched.map_or(0, |log_id| log_id.index);
             (id, Follower { is_running, matched, activity: local.progress.activity_of(id) })
         };
@@ -159,49 +158,21 @@ fn observe(node: &Node) -> Observation {
     }
 }
 
-/// Returns the voters that respond, have disk space and keep up.
-pub(crate) fn working_voters(node: &Node) -> BTreeSet<u64> {
-    let is_working = |id: &u64| {
-        let responds = *id == node.local.node_id() || node.local.reachable(*id);
-        responds && !node.is_disk_full(*id) && !is_stuck(node, *id)
-    };
-    node.voters().0.into_iter().flatten().filter(is_working).collect()
-}
-
-/// Returns whether member `id` is known to be behind, or to have stopped storing or applying entries.
-pub(crate) fn is_stuck(node: &Node, id: u64) -> bool {
-    if id != node.local.node_id() {
-        return node.local.progress.is_peer_stuck(id);
-    }
+/// Returns whether this node is known to be behind, or to have stopped storing or applying entries.
+pub(crate) fn is_stuck(node: &Node) -> bool {
     let report = node.local.progress.report(node.local.state.progress().index);
-    report.behind_ms.is_some() || report.is_apply_stuck || node.stalled().is_some()
+    report.behind_ms.is_some() || report.is_apply_stuck || node.hung_disk().is_some()
 }
 
-/// Returns whether this node has no evidence that it would acknowledge a write promptly. Decisions
-/// that rely on the node, such as stopping another one, don't wait for it to be stuck.
-pub(crate) fn is_lagging(node: &Node) -> bool {
+/// Returns whether this node has evidence that it would acknowledge a write promptly. Decisions that
+/// rely on the node, such as stopping another one, don't wait for it to be stuck.
+pub(crate) fn is_current(node: &Node) -> bool {
     let local = &node.local;
     let applied = local.state.progress().index;
     let staleness = local.contacts.staleness(applied);
-    let is_stale = staleness.is_none_or(|age| age > local.tuning.election_timeout_max * 2);
-    let is_following_badly = is_stale || node.is_paused() || local.progress.is_behind(applied);
-    is_stuck(node, local.node_id()) || (!node.leads() && is_following_badly)
-}
-
-/// Returns the pairs of working voters in which the first can't connect to the second.
-fn failing_links(node: &Node) -> BTreeSet<(u64, u64)> {
-    let working = working_voters(node);
-    let mut failing = BTreeSet::new();
-    for &from in &working {
-        let unreachable = if from == node.local.node_id() {
-            links::unreachable(node)
-        } else {
-            node.local.progress.unreachable_from(from)
-        };
-        let targets = unreachable.into_iter().filter(|to| working.contains(to));
-        failing.extend(targets.map(|to| (from, to)));
-    }
-    failing
+    let is_fresh = staleness.is_some_and(|age| age <= local.tuning.election_timeout_max * 2);
+    let is_following = is_fresh && !node.is_paused() && !local.progress.is_behind(applied);
+    !is_stuck(node) && (node.leads() || is_following)
 }
 
 /// Returns why `leader` doesn't complete this node's writes.
@@ -220,7 +191,7 @@ fn large_write_stall(node: &Node, leader: u64) -> Option<WriteStall> {
     let mut broken = local.connections.dropping_large_messages();
     broken.retain(|id| local.is_voter(*id));
     let has_lost_write =
-        |id: &u64| local.connections.cannot_forward_to(*id) || local.progress.cannot_forward(*id);
+        |id: &u64| local.connections.cannot_forward_to(*id) || local.reports.cannot_forward(*id);
     if !broken.iter().any(has_lost_write) {
         return None;
     }
@@ -242,7 +213,7 @@ fn stall_behind_links(
 
 pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
     let tracker = &node.local.progress;
-    let mut behind = tracker.peers_behind();
+    let mut behind = node.local.reports.behind();
     behind.retain(|id, _| node.local.reachable(*id));
     let report = tracker.report(node.local.state.progress().index);
     if let Some(behind_ms) = report.behind_ms {
@@ -251,8 +222,7 @@ pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
     let stall = leader.and_then(|leader| stall(node, leader));
     let mut failure_tolerance = 0;
     if leader.is_some() && stall.is_none() {
-        let available = &working_voters(node) - &tracker.unlinked();
-        failure_tolerance = tolerance::spare_voters(&node.voters(), &available);
+        failure_tolerance = node.voters().spare(&fitness::available_voters(node));
     }
     ClusterProgress { stall, behind, is_apply_stuck: report.is_apply_stuck, failure_tolerance }
 }

@@ -53,7 +53,7 @@ pub(super) enum Writes {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Verdict {
+pub(super) struct Findings {
     /// Whether the node must apply everything that others have applied before it is ready.
     pub(super) must_catch_up: bool,
     /// How long the node has been behind, once that exceeds the timeout.
@@ -102,7 +102,7 @@ impl Timers {
         Self { tick, ..Self::default() }
     }
 
-    pub(super) fn tick(&mut self, now: Observation, timeout: Duration) -> Verdict {
+    pub(super) fn tick(&mut self, now: Observation, timeout: Duration) -> Findings {
         let has_applied = std::mem::replace(&mut self.applied, now.applied) != now.applied;
         let has_received = std::mem::replace(&mut self.received, now.received) != now.received;
         let is_missing_writes = now.applied < now.cluster_applied;
@@ -138,7 +138,7 @@ impl Timers {
                 self.await_replication(previous_wait, &leadership, timeout)
             }
         });
-        Verdict { must_catch_up, behind_for, is_apply_stuck, writes }
+        Findings { must_catch_up, behind_for, is_apply_stuck, writes }
     }
 
     fn await_replication(
@@ -183,18 +183,18 @@ mod tests {
     const TICK: Duration = Duration::from_secs(1);
     const TIMEOUT: Duration = Duration::from_secs(3);
 
-    /// Returns the first of 100 ticks whose verdict matches.
-    fn first(observe: impl Fn(u64) -> Observation, matches: fn(&Verdict) -> bool) -> Option<u64> {
+    /// Returns the first of 100 ticks whose findings match.
+    fn first(observe: impl Fn(u64) -> Observation, matches: fn(&Findings) -> bool) -> Option<u64> {
         let mut timers = Timers::new(TICK);
         (1..=100).find(|tick| matches(&timers.tick(observe(*tick), TIMEOUT)))
     }
 
     fn first_behind(observe: impl Fn(u64) -> Observation) -> Option<u64> {
-        first(observe, |verdict| verdict.must_catch_up)
+        first(observe, |findings| findings.must_catch_up)
     }
 
     fn first_stall(observe: impl Fn(u64) -> Observation) -> Option<u64> {
-        first(observe, |verdict| matches!(verdict.writes, Some(Writes::Stuck(_))))
+        first(observe, |findings| matches!(findings.writes, Some(Writes::Stuck(_))))
     }
 
     fn missing_one_write() -> Observation {

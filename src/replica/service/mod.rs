@@ -250,8 +250,9 @@ pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
 #[allow(clippy::result_large_err, reason = "tonic's error type is large by design")]
 fn decode_append(
     node: &Node,
-    message: pb::AppendRequest,
+    mut message: pb::AppendRequest,
 ) -> Result<AppendEntriesRequest<Types>, Status> {
+    let smaller_quotas = std::mem::take(&mut message.smaller_quotas);
     let pb::AppendRequest { majority_has_space, sent_applied, is_stalled, yields, .. } = message;
     let message = append_from_proto(message).inspect_err(|error| {
         if let CodecError::Newer(newer) = error {
@@ -264,6 +265,7 @@ fn decode_append(
     if node.log.position().vote.is_none_or(|own| own.leader_id <= message.vote.leader_id) {
         node.local.leader_silence.message_arrived();
         node.local.majority_has_space.store(majority_has_space, Ordering::Relaxed);
+        *node.local.smaller_quotas.lock() = smaller_quotas;
         progress::record_leader(node, sent_applied, is_stalled);
         if let Some(yields) = yields {
             node.local.yields.learn(yields);
@@ -557,6 +559,9 @@ impl Replication for Service {
         match peer_identity::check(local, &request) {
             Ok(caller) => {
                 local.addresses.claim(caller.source, request.get_ref().address.clone());
+                if let Some(is_stopping) = request.get_ref().is_stopping {
+                    local.reports.record_stopping(caller.source, is_stopping);
+                }
                 peer_identity::record_ping_source(local, &request);
                 master_keys = local.state.observer().master_keys();
                 report = Some(reports::own(&self.node));
@@ -597,11 +602,11 @@ impl Replication for Service {
             confirmed_last: disk.last.as_ref().map(log_id_to_proto),
             checksums: local.state.checksums.to_proto(),
             disks: Some(confirmed::shared(&self.node)),
-            disk_stalled: self.node.stalled().is_some(),
+            disk_stalled: self.node.hung_disk().is_some(),
             cannot_reach_you: !self.node.local.reachable(peer_identity::source(request.metadata())),
             master_keys,
             stop_state: local.stop_state().into(),
-            lagging: progress::is_lagging(&self.node),
+            lagging: !progress::is_current(&self.node),
             unreachable: links::unreachable(&self.node),
             progress,
             cannot_forward_to_you: local

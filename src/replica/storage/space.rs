@@ -62,7 +62,7 @@ pub(crate) struct Space {
     disk_full: AtomicBool,
     /// The free space needed for a snapshot that didn't fit, or 0.
     snapshot_bytes: AtomicU64,
-    /// Set while this node transfers leadership because its disk is full.
+    /// Set while this node transfers leadership because it is out of space.
     pub(crate) is_handing_over: AtomicBool,
     rejected: AtomicU64,
     /// When each peer last reported being out of space, and whether the cause was its disk. Read
@@ -169,6 +169,10 @@ impl Space {
         self.disk_full.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_quota_full(&self) -> bool {
+        self.quota_full.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the reserve is nearly used up, so that more entries could stop the node.
     pub(crate) fn is_exhausted(&self, appended_bytes: u64) -> bool {
         self.measured().estimate(appended_bytes).1 < self.floor()
@@ -218,6 +222,10 @@ impl Space {
     pub(crate) fn full_peers(&self) -> Vec<u64> {
         let peers = self.peers.load();
         peers.iter().filter(|(_, (at, _))| at.elapsed() <= PEER_TTL).map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn is_peer_full(&self, id: u64) -> bool {
+        self.peers.load().contains_key(&id)
     }
 
     pub(crate) fn is_peer_disk_full(&self, id: u64) -> bool {

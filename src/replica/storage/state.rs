@@ -40,7 +40,7 @@ use crate::format::{NewerFormat, state_error};
 use crate::observer::Observer;
 use crate::platform::{self, fs};
 use crate::storage::checksum::{self, Checksums};
-use crate::storage::stall::Pending;
+use crate::storage::hang::Pending;
 use crate::timings::{Durations, SnapshotTimings};
 use crate::types::{Entry, EntryPayload, LogId, SnapshotMeta, StoredMembership, Types};
 
@@ -125,6 +125,10 @@ impl Shared {
 
     pub(crate) fn registry(&self) -> Registry {
         self.registry.read().clone()
+    }
+
+    pub(crate) fn intended_membership(&self) -> llm_config_domain::IntendedMembership {
+        self.registry.read().intended.clone()
     }
 
     /// Returns the cluster's active command format.

@@ -21,7 +21,7 @@ use super::watermark::{Position, Watermark};
 use crate::failpoint::crash_point;
 use crate::format::codec::{entry_to_proto, log_id_to_proto, seal, vote_to_proto};
 use crate::platform::{self, QueueThread};
-use crate::storage::stall::Pending;
+use crate::storage::hang::Pending;
 use crate::timings::Durations;
 use crate::types::{Entry, LogId, Types, Vote};
 

@@ -52,7 +52,7 @@ const LOG_BYTES_MAX: u64 = 1 << 30;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the replica to transfer leadership, flush and close.
 const REPLICA_STOP_TIMEOUT: Duration = Duration::from_secs(15);
-const STALLED_STOP_TIMEOUT: Duration = Duration::from_secs(4);
+const HUNG_STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
@@ -327,9 +327,9 @@ impl Node {
     /// Returns the timeout for [`Self::stop`]. It is shorter if the disk is hung, because the node
     /// can then only transfer leadership and finish requests.
     pub fn stop_timeout(&self) -> Duration {
-        match self.replica.stalled() {
-            Some(_) => STALLED_STOP_TIMEOUT,
-            None => DRAIN_TIMEOUT + REPLICA_STOP_TIMEOUT + STALLED_STOP_TIMEOUT,
+        match self.replica.hung_disk() {
+            Some(_) => HUNG_STOP_TIMEOUT,
+            None => DRAIN_TIMEOUT + REPLICA_STOP_TIMEOUT + HUNG_STOP_TIMEOUT,
         }
     }
 

@@ -3,13 +3,12 @@
 //! The node only announces that it is stopping. The leader then moves its vote (see `next_change`),
 //! so two nodes that stop together never choose the same standby.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use llm_config_proto::internal::LearnerState;
 use llm_config_replica::Role;
+use llm_config_replica::fitness::Verdict;
 
 use crate::Service;
 
@@ -23,7 +22,6 @@ impl Service {
         if tokio::time::timeout(HANDOVER_TIMEOUT, self.wait_for_swap()).await.is_err() {
             tracing::warn!("no standby took this node's vote within {HANDOVER_TIMEOUT:?}");
         }
-        self.inner.is_handing_over.store(false, Ordering::Relaxed);
     }
 
     /// Waits until watching clients have had time to fetch the member list after its latest change.
@@ -36,13 +34,12 @@ impl Service {
         let replica = self.replica();
         let is_voter = || replica.status().role != Role::Learner;
         // A node with a hung disk would never see the swap.
-        if !is_voter() || replica.stalled().is_some() || !self.has_standby().await {
+        if !is_voter() || replica.hung_disk().is_some() || !self.has_standby().await {
             return;
         }
         tracing::info!("handing this node's vote to a standby");
         // Otherwise, both this leader and the next one would start the swap.
         replica.hand_over().await;
-        self.inner.is_handing_over.store(true, Ordering::Relaxed);
         replica.announce_stop();
         loop {
             // The standby may be stopping too, or may have taken another node's vote.
@@ -64,13 +61,11 @@ impl Service {
         let ping = |member| async move { (replica.ping(&member).await, member) };
         let mut pings: FuturesUnordered<_> = standbys.into_iter().map(ping).collect();
         while let Some((reply, member)) = pings.next().await {
-            let state = self.fitness(member.id, &[(member.id, reply)].into());
-            // Every node lags briefly during a leader change. If the master keys differ, this node's
-            // key may be the wrong one, which only the leader can find out.
-            if matches!(
-                state,
-                LearnerState::Standby | LearnerState::CatchingUp | LearnerState::WrongMasterKey
-            ) {
+            // Every node is unproven for a moment during a leader change. The master keys aren't
+            // compared, because this node's key may be the wrong one.
+            if reply.is_some()
+                && matches!(self.member_verdict(member.id), Verdict::Fit | Verdict::Unproven)
+            {
                 return true;
             }
         }

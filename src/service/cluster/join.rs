@@ -132,7 +132,7 @@ impl Service {
     async fn promote_on_request(&self, context: &Context, id: u64) -> Result<()> {
         let replies = self.replica().ping_others().await.into_iter().collect();
         // A node can't ping itself. It sends the request to the other members too.
-        let state = self.fitness(id, &replies);
+        let state = self.learner_state(id, self.member_verdict(id), &replies);
         if state != LearnerState::Standby {
             return conflict(format!("node {id} is not fit to vote: {}", state.name()));
         }

@@ -7,7 +7,7 @@ use llm_config_replica::{Advertise, Member, MemberChange, MemberError, Role, Sta
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::size::LearnerState::{CatchingUp, DiskFull, Promoting, Standby, WrongMasterKey};
+use super::size::LearnerState::{Manual, ReadReplica, Unavailable};
 use crate::error::{Result, ServiceError};
 use crate::settings::address::advertised;
 use crate::{Context, Service};
@@ -83,7 +83,7 @@ impl Service {
             let member =
                 self.change_voter_status(context, MemberChange::Demote { id }, id, force).await?;
             // Only the mark keeps the leader from promoting a learner that joined automatically.
-            if matches!(state, Some(Standby | Promoting | CatchingUp | DiskFull | WrongMasterKey)) {
+            if !matches!(state, None | Some(Manual | ReadReplica | Unavailable)) {
                 let update = UpdateMembership { mark: Some(id), ..Default::default() };
                 self.store_membership(context, update).await?;
             }

@@ -1,31 +1,27 @@
 //! Decides the next membership change. This module has no I/O and no clock.
 //!
 //! Moving a vote is cheap, so a standby takes it as soon as a voter stops or fails. Eviction costs a
-//! node its data, so it waits much longer. A swap either replaces a voter that is stopping or has
-//! failed, or strictly improves the spread across zones. Changes therefore stop when faults stop.
+//! node its data, so it waits much longer. A swap either gives the vote to a member with a better
+//! verdict (see `llm_config_replica::fitness`), or strictly improves the spread across zones. Changes
+//! therefore stop when faults stop.
 //!
 //! The removal of a running member never starts here. Nodes can disagree about the retired addresses
 //! for a while, and an outdated list must not evict a node that has just joined.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use llm_config_proto::internal::LearnerState;
 use llm_config_replica::MemberChange;
+use llm_config_replica::fitness::{Assessment, Verdict};
 
 /// How long a retired member must be unreachable before it is removed.
 const RETIRED_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a standby must be steady before it takes a working voter's vote. Without this wait, a
+/// How long a standby must be fit before it takes a working voter's vote. Without this wait, a
 /// flapping zone would move a vote back and forth.
 const STEADY_TIME: Duration = Duration::from_secs(30);
 /// Evicting a standby is never urgent, so even a very short timeout leaves time for a restart.
 const RESTART_TIME: Duration = Duration::from_secs(10);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Liveness {
-    Running,
-    Stopping,
-    DownFor(Duration),
-}
 
 /// What the leader knows about a member.
 #[derive(Debug, Clone)]
@@ -33,28 +29,32 @@ pub(super) struct Observed {
     pub(super) id: u64,
     /// `None` for a voter.
     pub(super) learner: Option<LearnerState>,
-    pub(super) liveness: Liveness,
+    pub(super) assessment: Assessment,
     pub(super) is_retired: bool,
     /// Whether an interrupted change has marked the member as removed, which can't be undone.
     pub(super) is_removed: bool,
     pub(super) is_leader: bool,
     /// Whether the cluster has stored that this learner is a standby, which requires format 8.
     pub(super) is_standby: bool,
-    /// How long a voter has been down, paused or stuck.
-    pub(super) failed_for: Option<Duration>,
-    /// How long a learner has been fit to vote and connected to every working voter.
-    pub(super) steady_for: Option<Duration>,
     pub(super) zone: Option<String>,
 }
 
 impl Observed {
-    /// Returns whether a voter acknowledges writes. A stopping voter does until it exits.
-    fn is_working(&self) -> bool {
-        self.failed_for.is_none() && !matches!(self.liveness, Liveness::DownFor(_))
+    fn verdict(&self) -> Verdict {
+        self.assessment.verdict
     }
 
-    fn keeps_working(&self) -> bool {
-        self.is_working() && self.liveness == Liveness::Running && !self.is_retired
+    /// Returns whether the member was told to stop, and hasn't exited yet.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.assessment.is_stopping && self.verdict() != Verdict::Down
+    }
+
+    fn has_been_down(&self, time: Duration) -> bool {
+        self.verdict() == Verdict::Down && self.assessment.down_for >= time
+    }
+
+    fn stays_available(&self) -> bool {
+        self.verdict().is_available() && !self.is_retired
     }
 }
 
@@ -87,11 +87,11 @@ fn successors(members: &[Observed]) -> impl Iterator<Item = &Observed> {
     fit_learners(members).filter(|member| member.is_standby && !member.is_retired)
 }
 
-/// Counts the dependable votes in a member's zone. Returns `None` if the member has no zone.
+/// Counts the available votes in a member's zone. Returns `None` if the member has no zone.
 fn votes_in_zone(members: &[Observed], member: &Observed) -> Option<usize> {
     let zone = member.zone.as_ref()?;
     let is_neighbor = |voter: &&Observed| voter.zone.as_ref() == Some(zone);
-    Some(voters(members).filter(is_neighbor).filter(|voter| voter.keeps_working()).count())
+    Some(voters(members).filter(is_neighbor).filter(|voter| voter.stays_available()).count())
 }
 
 /// Ranks a learner for a promotion, lowest first: a zone without votes, no zone, then fuller zones.
@@ -100,15 +100,16 @@ fn crowding(members: &[Observed], learner: &Observed) -> (usize, bool) {
 }
 
 fn remove_retired(members: &[Observed]) -> Option<MemberChange> {
-    let is_running = |member: &&Observed| member.liveness == Liveness::Running;
-    let is_removable = |member: &&Observed| match member.liveness {
-        Liveness::Running => false,
-        Liveness::Stopping => {
+    let keeps_running =
+        |voter: &&Observed| voter.verdict().stores_entries() && !voter.is_stopping();
+    let is_removable = |member: &&Observed| {
+        // A stopping leader's own list of addresses may be outdated, so its successor decides.
+        if member.is_stopping() && !member.is_leader {
             let others = voters(members).filter(|voter| voter.id != member.id);
-            voters(members).filter(is_running).count() * 2 > others.count()
+            return voters(members).filter(keeps_running).count() * 2 > others.count();
         }
         // Removing a member that is down can't cost the cluster its quorum.
-        Liveness::DownFor(time) => time >= RETIRED_TIMEOUT,
+        member.has_been_down(RETIRED_TIMEOUT)
     };
     let member = members.iter().filter(|member| member.is_retired).rfind(is_removable)?;
     Some(MemberChange::Remove { id: member.id })
@@ -117,10 +118,9 @@ fn remove_retired(members: &[Observed]) -> Option<MemberChange> {
 /// Promotes learners while there is room, and replaces or removes dead voters.
 fn reach_target(members: &[Observed], policy: Policy) -> Option<MemberChange> {
     let Policy { target, dead_voter_timeout, .. } = policy;
-    let dead = voters(members).filter(|voter| {
-        voter.is_removed || voter.liveness >= Liveness::DownFor(dead_voter_timeout)
-    });
-    let dead = dead.max_by_key(|voter| voter.liveness).map(|voter| voter.id);
+    let dead =
+        voters(members).filter(|voter| voter.is_removed || voter.has_been_down(dead_voter_timeout));
+    let dead = dead.max_by_key(|voter| voter.assessment.down_for).map(|voter| voter.id);
     let staying = voters(members).filter(|voter| !voter.is_retired).count();
     if target.is_some_and(|target| staying > target as usize) {
         return dead.map(|id| MemberChange::Remove { id });
@@ -135,32 +135,43 @@ fn reach_target(members: &[Observed], policy: Policy) -> Option<MemberChange> {
     if has_room {
         return Some(MemberChange::Promote { id: new });
     }
+    // A swap and an eviction need a marked standby. A cluster has none without a target, or before
+    // format 8.
     dead.map(|old| MemberChange::Replace { old, new })
 }
 
-/// Moves the vote of a voter that is stopping or has failed.
+/// Moves the vote of a voter that is stopping or has failed to a standby with a better verdict.
 fn relieve_voter(members: &[Observed], policy: Policy) -> Option<MemberChange> {
-    // A fit standby can only add to the working voters, so this check covers both majorities.
-    let working = voters(members).filter(|voter| voter.is_working()).count();
-    if working * 2 <= voters(members).count() {
+    // The standby stores entries too, so this check covers both majorities of the joint consensus.
+    let storing = voters(members).filter(|voter| voter.verdict().stores_entries()).count();
+    if storing * 2 <= voters(members).count() {
         return None;
     }
-    // A stopping voter comes first, because it only waits for a few seconds.
-    let stopping = voters(members).find(|voter| voter.liveness == Liveness::Stopping);
-    let failed = voters(members).filter(|voter| voter.failed_for >= Some(policy.swap_delay));
-    let old = stopping.or_else(|| failed.max_by_key(|voter| voter.failed_for))?;
-    let new = successors(members).min_by_key(|standby| crowding(members, standby))?;
+    let rank = |standby: &&Observed| (Reverse(standby.verdict()), crowding(members, standby));
+    let new = successors(members).min_by_key(rank)?;
+    // A stopping voter comes first, because it only waits for a few seconds. It is likely to return,
+    // so the standby must be as good as it will be then.
+    if let Some(old) = voters(members).find(|voter| voter.is_stopping())
+        && new.verdict() == Verdict::Fit
+    {
+        return Some(MemberChange::Swap { old: old.id, new: new.id });
+    }
+    let is_overdue = |voter: &&Observed| {
+        voter.verdict().has_failed() && voter.assessment.failed_for >= policy.swap_delay
+    };
+    let urgency = |voter: &&Observed| (Reverse(voter.verdict()), voter.assessment.failed_for);
+    let old = voters(members).filter(is_overdue).max_by_key(urgency)?;
     Some(MemberChange::Swap { old: old.id, new: new.id })
 }
 
 /// Moves a vote from the fullest zone to the emptiest one.
 fn spread_votes(members: &[Observed]) -> Option<MemberChange> {
     // A voter that is in trouble may need the standby soon.
-    if !voters(members).all(Observed::keeps_working) {
+    if !voters(members).all(Observed::stays_available) {
         return None;
     }
     let with_votes = |member| Some((votes_in_zone(members, member)?, member));
-    let steady = successors(members).filter(|standby| standby.steady_for >= Some(STEADY_TIME));
+    let steady = successors(members).filter(|standby| standby.assessment.fit_for >= STEADY_TIME);
     let (fewest, new) = steady.filter_map(with_votes).min_by_key(|(votes, _)| *votes)?;
     // A crowded zone always has a follower, so no election is needed.
     let followers = voters(members).filter(|voter| !voter.is_leader);
@@ -170,11 +181,14 @@ fn spread_votes(members: &[Observed]) -> Option<MemberChange> {
 }
 
 fn evict_standby(members: &[Observed], policy: Policy) -> Option<MemberChange> {
-    let dead = Liveness::DownFor(policy.dead_voter_timeout.max(RESTART_TIME));
-    let standby = members.iter().find(|member| member.is_standby && member.liveness >= dead)?;
+    let timeout = policy.dead_voter_timeout.max(RESTART_TIME);
+    let standby =
+        members.iter().find(|member| member.is_standby && member.has_been_down(timeout))?;
     Some(MemberChange::Remove { id: standby.id })
 }
 
+#[cfg(test)]
+mod pair_tests;
 #[cfg(test)]
 mod swap_tests;
 
@@ -182,27 +196,29 @@ mod swap_tests;
 mod tests {
     use MemberChange::{Promote, Remove, Replace};
 
+    use super::swap_tests::assessment;
     use super::*;
 
     /// Parses one word for each member. The prefix `retired-` lists the member's address as retired.
     fn decide(members: &str, target: Option<u32>) -> Option<MemberChange> {
-        let down = |seconds| Liveness::DownFor(Duration::from_secs(seconds));
+        let down = |seconds| assessment(Verdict::Down, seconds);
+        let fit = assessment(Verdict::Fit, 0);
         let member = |(word, id): (&str, u64)| {
-            let (learner, liveness) = match word.trim_start_matches("retired-") {
-                "up" | "removed" => (None, Liveness::Running),
-                "stopping" => (None, Liveness::Stopping),
+            let (learner, assessment) = match word.trim_start_matches("retired-") {
+                "up" | "removed" => (None, fit),
+                "stopping" => (None, assessment(Verdict::Stopping, 0)),
                 "late" => (None, down(0)),
                 "down" => (None, down(299)),
                 "dead" => (None, down(300)),
                 state => {
                     let name = format!("LEARNER_STATE_{}", state.to_uppercase());
-                    (Some(LearnerState::from_str_name(&name).unwrap()), Liveness::Running)
+                    (Some(LearnerState::from_str_name(&name).unwrap()), fit)
                 }
             };
             Observed {
                 id,
                 learner,
-                liveness,
+                assessment,
                 is_retired: word.starts_with("retired-"),
                 is_removed: word == "removed",
                 ..swap_tests::voter(id)

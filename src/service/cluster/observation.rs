@@ -1,106 +1,62 @@
-//! Turns pings, timers and the intended membership into the input of `next_change`.
+//! Turns the members' verdicts and the intended membership into the input of `next_change`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::time::Instant;
 
 use llm_config_domain::{Command, Feature, IntendedMembership, Operation, UpdateMembership};
-use llm_config_proto::internal::identify_reply::StopState;
 use llm_config_proto::internal::{IdentifyReply, LearnerState};
-use llm_config_replica::{Member, Role, Status};
+use llm_config_replica::fitness::Verdict;
+use llm_config_replica::{Member, Role};
 
 use super::members::conflict;
-use super::next_change::{Liveness, Observed};
+use super::next_change::Observed;
 use crate::Service;
 use crate::error::Result;
 
 type Replies = BTreeMap<u64, Option<IdentifyReply>>;
 
-/// Measures how long a condition has been true for each member, without interruption.
-#[derive(Default)]
-struct Streaks(BTreeMap<u64, Instant>);
-
-impl Streaks {
-    /// Sets the members for which the condition is true now.
-    fn update(&mut self, ids: impl Iterator<Item = u64>) {
-        let since = |id| self.0.get(&id).copied().unwrap_or_else(Instant::now);
-        self.0 = ids.map(|id| (id, since(id))).collect();
-    }
-
-    fn duration(&self, id: u64) -> Option<Duration> {
-        self.0.get(&id).map(Instant::elapsed)
-    }
-}
-
-/// What this node has seen since it became the leader.
-#[derive(Default)]
-pub(super) struct Observations {
-    down: Streaks,
-    failed: Streaks,
-    steady: Streaks,
-}
-
-impl Observations {
-    /// Updates the timers that need no ping.
-    pub(super) fn tick(&mut self, status: &Status, working: &BTreeSet<u64>) {
-        let down = status.members.iter().filter(|member| !member.reachable);
-        self.down.update(down.map(|member| member.id));
-        let voters = status.members.iter().filter(|member| member.role != Role::Learner);
-        self.failed.update(voters.map(|voter| voter.id).filter(|id| !working.contains(id)));
-    }
-
-    /// Pings the members, replicates any new standbys, and describes each member.
-    pub(super) async fn collect(
-        &mut self,
-        service: &Service,
-        retired: &[String],
-    ) -> Result<Vec<Observed>> {
-        let replica = service.replica();
-        let replies = ping_members(service).await;
-        // A new leader may not have applied the latest target and marks yet.
-        service.catch_up(service.deadline(None)).await?;
-        mark_new_standbys(service, &replies).await?;
-        let intended = replica.intended_membership();
-        let (_, removed) = replica.registrations();
-        let mut zones = service.zones();
-        let observe = |Member { id, role, addresses, .. }| {
-            let is_removed = removed.contains_key(&id);
-            let is_learner = role == Role::Learner;
-            Observed {
-                id,
-                learner: is_learner
-                    .then(|| learner_state(service, id, &intended, is_removed, &replies)),
-                liveness: self.liveness(service, id, &replies),
-                is_retired: retired.contains(&addresses.raft),
-                is_removed,
-                is_leader: role == Role::Leader,
-                is_standby: is_learner && intended.is_standby(id),
-                failed_for: self.failed.duration(id),
-                steady_for: None,
-                zone: zones.remove(&id),
-            }
-        };
-        let mut members: Vec<_> = replica.status().members.into_iter().map(observe).collect();
-        let voters = replica.working_voters();
-        let fit = members.iter().filter(|member| member.learner == Some(LearnerState::Standby));
-        let fit = fit.map(|member| member.id);
-        self.steady.update(fit.filter(|id| is_connected(*id, &voters, &replies)));
-        for member in &mut members {
-            member.steady_for = self.steady.duration(member.id);
+/// Pings the members, replicates any new standbys, and describes each member.
+pub(super) async fn observe(
+    service: &Service,
+    retired: &[String],
+    leading_since: Instant,
+) -> Result<Vec<Observed>> {
+    let replica = service.replica();
+    let replies = ping_members(service).await;
+    // A new leader may not have applied the latest target and marks yet.
+    service.catch_up(service.deadline(None)).await?;
+    mark_new_standbys(service, &replies).await?;
+    let intended = replica.intended_membership();
+    let (_, removed) = replica.registrations();
+    let mut zones = service.zones();
+    let members = replica.status().members;
+    let assessments = replica.assessments();
+    let describe = |Member { id, role, addresses, .. }| {
+        let mut assessment = *assessments.get(&id)?;
+        // A change can't rely on a member that has just missed a ping.
+        if id != replica.node_id() && reply_of(id, &replies).is_none() {
+            assessment.verdict = Verdict::Down;
         }
-        Ok(members)
-    }
-
-    fn liveness(&self, service: &Service, id: u64, replies: &Replies) -> Liveness {
-        let is_stopping = if id == service.replica().node_id() {
-            service.inner.is_handing_over.load(Ordering::Relaxed)
-        } else if let Some(reply) = reply_of(id, replies).filter(|reply| !reply.disk_stalled) {
-            reply.stop_state() != StopState::Running
-        } else {
-            return Liveness::DownFor(self.down.duration(id).unwrap_or_default());
-        };
-        if is_stopping { Liveness::Stopping } else { Liveness::Running }
-    }
+        // An eviction can't be undone, and the previous leader may have reached the member.
+        assessment.down_for = assessment.down_for.min(leading_since.elapsed());
+        let is_removed = removed.contains_key(&id);
+        let is_learner = role == Role::Learner;
+        Some(Observed {
+            id,
+            learner: is_learner.then(|| {
+                let intended_state = intended_state(id, &intended, is_removed, &replies);
+                intended_state
+                    .unwrap_or_else(|| service.learner_state(id, assessment.verdict, &replies))
+            }),
+            assessment,
+            is_retired: retired.contains(&addresses.raft),
+            is_removed,
+            is_leader: role == Role::Leader,
+            is_standby: is_learner && intended.is_standby(id),
+            zone: zones.remove(&id),
+        })
+    };
+    Ok(members.into_iter().filter_map(describe).collect())
 }
 
 fn reply_of(id: u64, replies: &Replies) -> Option<&IdentifyReply> {
@@ -154,35 +110,51 @@ async fn mark_new_standbys(service: &Service, replies: &Replies) -> Result<()> {
     Ok(())
 }
 
-fn learner_state(
-    service: &Service,
+/// Returns the state of a learner that isn't meant to vote.
+fn intended_state(
     id: u64,
     intended: &IntendedMembership,
     is_removed: bool,
     replies: &Replies,
-) -> LearnerState {
+) -> Option<LearnerState> {
     if intended.read_replicas.contains(&id) {
-        return LearnerState::ReadReplica;
+        return Some(LearnerState::ReadReplica);
     }
     let is_manual = is_candidate(id, replies) == Some(false) && !intended.is_standby(id);
-    if is_manual || is_removed { LearnerState::Manual } else { service.fitness(id, replies) }
+    (is_manual || is_removed).then_some(LearnerState::Manual)
 }
 
-/// Returns whether node `id` and each of the voters can connect to each other.
-fn is_connected(id: u64, voters: &BTreeSet<u64>, replies: &Replies) -> bool {
-    let is_broken =
-        |from, to| reply_of(from, replies).is_some_and(|reply| reply.unreachable.contains(&to));
-    !voters.iter().any(|voter| is_broken(id, *voter) || is_broken(*voter, id))
+/// Returns the name under which the API shows a learner's verdict.
+pub(super) fn state_of(verdict: Verdict) -> LearnerState {
+    match verdict {
+        Verdict::Down | Verdict::Corrupt | Verdict::Stopping => LearnerState::Unavailable,
+        // A learner continues past its quota, so only its disk can pause it.
+        Verdict::Paused | Verdict::DiskFull => LearnerState::DiskFull,
+        Verdict::QuotaFull => LearnerState::QuotaFull,
+        Verdict::Unlinked => LearnerState::BrokenLink,
+        Verdict::Recovering => LearnerState::Recovering,
+        Verdict::Stuck | Verdict::Unproven => LearnerState::CatchingUp,
+        Verdict::WrongClock | Verdict::Fit => LearnerState::Standby,
+    }
 }
 
 impl Service {
-    /// Returns `Standby` if a round of pings shows that learner `id` is fit to vote.
-    pub(super) fn fitness(&self, id: u64, replies: &Replies) -> LearnerState {
-        let Some((reply, report)) =
-            reply_of(id, replies).and_then(|reply| Some((reply, reply.report.as_ref()?)))
-        else {
+    /// Returns `Standby` if learner `id` is dependable, and a round of pings shows that it has the
+    /// master key.
+    pub(super) fn learner_state(
+        &self,
+        id: u64,
+        verdict: Verdict,
+        replies: &Replies,
+    ) -> LearnerState {
+        // A node sends no report until it knows that it has joined.
+        let Some(reply) = reply_of(id, replies).filter(|reply| reply.report.is_some()) else {
             return LearnerState::Unavailable;
         };
+        let state = state_of(verdict);
+        if matches!(state, LearnerState::Unavailable | LearnerState::DiskFull) {
+            return state;
+        }
         // This node may be the one with the wrong key.
         let voters =
             self.replica().status().members.into_iter().filter(|it| it.role != Role::Learner);
@@ -190,16 +162,15 @@ impl Service {
         voter_keys.extend(
             voters.filter_map(|it| reply_of(it.id, replies)).flat_map(|it| it.master_keys.clone()),
         );
-        if reply.disk_stalled || reply.stop_state() != StopState::Running {
-            LearnerState::Unavailable
-        } else if report.disk_full {
-            LearnerState::DiskFull
-        } else if !self.accepts_master_keys(&reply.master_keys, &voter_keys) {
-            LearnerState::WrongMasterKey
-        } else if reply.lagging {
-            LearnerState::CatchingUp
+        if self.accepts_master_keys(&reply.master_keys, &voter_keys) {
+            state
         } else {
-            LearnerState::Standby
+            LearnerState::WrongMasterKey
         }
+    }
+
+    /// Returns this node's verdict on member `id`.
+    pub(super) fn member_verdict(&self, id: u64) -> Verdict {
+        self.replica().assessments().get(&id).map_or(Verdict::Down, |member| member.verdict)
     }
 }

@@ -1,18 +1,19 @@
 //! The loop that reconciles the membership with the target size.
 //!
 //! In each round, the leader pings the members and makes at most one change. It publishes the state of
-//! each learner in its own ping responses. A new leader inherits nothing, so it restarts the timeouts.
+//! each learner in its own ping responses. A new leader restarts the eviction timeouts.
 
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{Feature, UpdateMembership};
 use llm_config_proto::internal::LearnerState;
+use llm_config_replica::fitness::Verdict;
 use llm_config_replica::{Enrollment, Member, MemberChange, Role};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
-use super::next_change::{Liveness, Observed, Policy, next_change};
-use super::observation::Observations;
+use super::next_change::{Observed, Policy, next_change};
+use super::observation::observe;
 use super::retired::read_addresses;
 use crate::Service;
 use crate::auth::authenticate::JOIN_ACTOR;
@@ -34,7 +35,8 @@ struct Retry {
 struct Reconciler {
     service: Service,
     settings: MembershipSettings,
-    observations: Observations,
+    /// When this node was last seen not to lead.
+    leading_since: Instant,
     retry: Option<Retry>,
     /// The last problem with `--retired-members-file` that was logged.
     file_error: Option<String>,
@@ -54,7 +56,7 @@ impl Service {
         let mut reconciler = Reconciler {
             service: self,
             settings,
-            observations: Observations::default(),
+            leading_since: Instant::now(),
             retry: None,
             file_error: None,
         };
@@ -90,12 +92,10 @@ impl Reconciler {
         service.metrics.target_voters.set(target.unwrap_or(0).into());
         self.store_initial_target().await?;
         if status.role != Role::Leader {
-            self.observations = Observations::default();
+            self.leading_since = Instant::now();
             service.inner.shared.membership.lock().learners.clear();
             return Ok(());
         }
-        self.observations.tick(&status, &service.replica().working_voters());
-        // The timeouts keep running, or an overloaded leader would never replace a voter.
         if !status.has_quorum {
             return Ok(());
         }
@@ -110,7 +110,7 @@ impl Reconciler {
             service.inner.shared.membership.lock().learners.clear();
             return Ok(());
         }
-        let members = self.observations.collect(&service, &retired).await?;
+        let members = observe(&service, &retired, self.leading_since).await?;
         let policy = Policy {
             target: service.target_voters(),
             dead_voter_timeout: self.settings.dead_voter_timeout,
@@ -225,10 +225,13 @@ impl Reconciler {
 }
 
 fn swap_reason(voter: &Observed) -> &'static str {
-    match voter.liveness {
-        Liveness::Stopping => "the voter is stopping",
-        Liveness::DownFor(_) => "the voter is down",
-        Liveness::Running if voter.failed_for.is_some() => "the voter is paused or stuck",
-        Liveness::Running => "the standby's zone has fewer votes",
+    match voter.assessment.verdict {
+        _ if voter.is_stopping() => "the voter is stopping",
+        Verdict::Down => "the voter is down",
+        Verdict::Corrupt | Verdict::Paused | Verdict::Stuck => "the voter is paused or stuck",
+        Verdict::DiskFull | Verdict::QuotaFull => "the voter is out of space",
+        Verdict::Unlinked => "the voter has a broken link",
+        Verdict::Recovering => "the voter keeps failing",
+        _ => "the standby's zone has fewer votes",
     }
 }

@@ -13,10 +13,10 @@ impl Service {
         reports.filter_map(|(id, report)| Some((id, report.membership?.zone?))).collect()
     }
 
-    /// Returns the zones without which the working voters would no longer be a majority.
+    /// Returns the zones without which the available voters would no longer be a majority.
     pub fn critical_zones(&self, status: &Status, zones: &BTreeMap<u64, String>) -> Vec<String> {
         let voters = status.members.iter().filter(|member| member.role != Role::Learner).count();
-        critical(voters, &self.replica().working_voters(), zones)
+        critical(voters, &self.replica().available_voters(), zones)
     }
 }
 

@@ -52,7 +52,8 @@ impl Core {
     /// Sends clients to another node while this node's state falls behind the cluster's.
     pub(crate) fn check_not_paused(&self) -> Result<()> {
         if self.replica.is_paused() {
-            return Err(ServiceError::not_ready("its disk is full; use another node"));
+            let limit = if self.replica.stats().space.disk_full { "disk" } else { "quota" };
+            return Err(ServiceError::not_ready(format!("its {limit} is full; use another node")));
         }
         Ok(())
     }

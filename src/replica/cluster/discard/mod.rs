@@ -155,7 +155,7 @@ fn is_store_too_large(node: &Node) -> bool {
         return false;
     }
     if !node.space.is_disk_full() {
-        return true;
+        return !quotas::can_continue_without_this_node(node);
     }
     // An absent voter doesn't count as full. When it returns, this node pauses and writes continue.
     let full_nodes = node.space.full_peers().into_iter().chain([own_id]);

@@ -1,11 +1,32 @@
-//! Asks the voters for their quotas, so that one mistyped quota discards nothing.
+//! Compares the members' quotas, so that one mistyped quota discards nothing.
 
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::cluster::ping::ping_node;
+use crate::fitness::{self, Seat};
 use crate::node::Node;
+
+/// Returns whether writes resume once this node, which is at its quota, has paused or lost its vote.
+pub(super) fn can_continue_without_this_node(node: &Node) -> bool {
+    let members = fitness::evidence(node);
+    let Some(own) = members.get(&node.local.node_id()) else { return false };
+    let assessments = fitness::assess(node, &members);
+    let has_room = |id: &&u64| {
+        let member = &members[id];
+        match member.seat {
+            // An absent voter doesn't count as full, because it may be restarting with a larger quota.
+            Seat::Leader | Seat::Voter => {
+                !member.responds || member.quota_bytes.is_none() || member.has_room_beyond(own)
+            }
+            Seat::Standby => assessments[id].verdict.is_available() && member.has_room_beyond(own),
+            Seat::Learner => false,
+        }
+    };
+    let voters = members.values().filter(|member| member.seat.votes()).count();
+    members.keys().filter(has_room).count() * 2 > voters
+}
 
 /// Returns each responding voter's quota in bytes, and whether the voter has reached it. Returns `None`
 /// unless a majority responds.

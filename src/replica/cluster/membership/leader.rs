@@ -19,11 +19,11 @@ use openraft::raft::Precondition;
 
 use super::view::View;
 use super::{Attempt, MemberChange, MemberError};
-use crate::cluster::leader_transfer;
-use crate::cluster::log_retention;
+use crate::cluster::{leader_transfer, log_retention, ping};
 use crate::config::Advertise;
 use crate::error::ProposeError;
 use crate::failpoint::crash_point;
+use crate::fitness::{self, Verdict};
 use crate::node::Node;
 use crate::requests::propose;
 
@@ -217,23 +217,29 @@ impl ActiveChange {
         Ok(())
     }
 
-    /// Checks that a node is eligible to become a voter or the leader.
+    /// Checks that a node is eligible to become a voter or the leader. An operator can choose any node
+    /// that stores entries, because it may be the best one that is left.
     fn check_eligible(&self, view: &View, id: u64) -> Step {
-        if self.node.local.comparison.has_diverged(id) {
-            return conflict(format!("node {id} has diverged from the majority; replace the node"));
+        let verdict = fitness::verdicts(&self.node).remove(&id).unwrap_or(Verdict::Down);
+        let quota_error = format!("node {id} has reached its quota; raise its --storage-quota");
+        match verdict {
+            Verdict::Corrupt => conflict(format!(
+                "node {id} has diverged from the majority or lost its files; replace the node"
+            )),
+            Verdict::Paused if self.node.is_disk_full(id) => {
+                conflict(format!("the disk of node {id} is full; free up space, then try again"))
+            }
+            Verdict::Paused => conflict(quota_error),
+            // With a vote, the learner would pause or block writes.
+            Verdict::QuotaFull if !view.votes(id) => conflict(quota_error),
+            Verdict::Stuck => {
+                view.check_caught_up(id)?;
+                conflict(format!(
+                    "node {id} has not caught up: it is missing committed writes; see `llm-config status`"
+                ))
+            }
+            _ => Ok(view.check_caught_up(id)?),
         }
-        if self.node.must_pause(id) {
-            return conflict(format!(
-                "the disk of node {id} is full; free up space, then try again"
-            ));
-        }
-        view.check_caught_up(id)?;
-        if crate::progress::is_stuck(&self.node, id) {
-            return conflict(format!(
-                "node {id} has not caught up: it is missing committed writes; see `llm-config status`"
-            ));
-        }
-        Ok(())
     }
 
     async fn add(&self, view: &View, id: u64, addresses: Advertise) -> Step {
@@ -291,7 +297,7 @@ impl ActiveChange {
         let mut peer = self.node.peer(id, address).map_err(|error| {
             format!("{error}; specify the new node's Raft address as host:port")
         })?;
-        let message = pb::IdentifyRequest { address: self.node.local.addresses.own.clone() };
+        let message = ping::request(&self.node);
         let request = self.node.request(id, message, IDENTIFY_TIMEOUT);
         let unreachable = |error: &str| {
             format!(

@@ -7,13 +7,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{ReadPolicy, ServerState};
 
 use super::MemberError;
+use crate::cluster::leader_transfer::LAG_MAX;
+use crate::fitness::{self, Verdict};
 use crate::node::Node;
-use crate::progress;
 use crate::types::LogId;
 
-/// Maximum number of entries a learner may lag behind when it is promoted. It can catch up on this
-/// many almost immediately.
-const LAG_MAX: u64 = 1_000;
 const POLL: Duration = Duration::from_millis(10);
 
 /// A point-in-time view of the membership and of member liveness.
@@ -33,10 +31,8 @@ pub(super) struct View {
     /// Raft addresses of all voters and learners.
     pub(super) nodes: BTreeMap<u64, String>,
     live: BTreeSet<u64>,
-    /// The members that are paused because their disks are full. Set by [`Self::confirm_live`].
-    paused: BTreeSet<u64>,
-    /// The members that respond, but don't keep up. Set by [`Self::confirm_live`].
-    stuck: BTreeSet<u64>,
+    /// Set by [`Self::confirm_live`].
+    verdicts: BTreeMap<u64, Verdict>,
     matched: BTreeMap<u64, u64>,
     last_log_index: u64,
 }
@@ -74,8 +70,7 @@ impl View {
             joint: configs.len() > 1,
             leaving: configs.iter().flatten().filter(|id| !voters.contains(id)).copied().collect(),
             live: nodes.keys().copied().filter(|id| live(*id)).collect(),
-            paused: BTreeSet::new(),
-            stuck: BTreeSet::new(),
+            verdicts: BTreeMap::new(),
             matched: replication.filter_map(|(id, at)| Some((*id, at.as_ref()?.index))).collect(),
             last_log_index: metrics.last_log_index.unwrap_or(0),
             voters,
@@ -84,11 +79,9 @@ impl View {
     }
 
     /// Waits for a fresh response from every member that appears to be live, in case one has just
-    /// failed.
+    /// failed. A verdict takes seconds to notice that, and a wrong change can't be undone.
     pub(super) async fn confirm_live(&mut self, node: &Node, deadline: Instant) {
-        self.paused = self.nodes.keys().copied().filter(|id| node.must_pause(*id)).collect();
-        self.stuck =
-            self.nodes.keys().copied().filter(|id| progress::is_stuck(node, *id)).collect();
+        self.verdicts = fitness::verdicts(node);
         let started_at = Instant::now();
         let wait_until = deadline.min(started_at + node.local.tuning.election_timeout_max);
         // ReadIndex sends heartbeats to all members immediately instead of at the next interval.
@@ -166,10 +159,12 @@ impl View {
         }
         let live = voters.iter().filter(|id| self.is_live(**id)).count();
         let quorum = voters.len() / 2 + 1;
-        let full: Vec<_> =
-            voters.intersection(&self.paused).filter(|id| self.is_live(**id)).collect();
-        let is_only_stuck = |id: &&u64| self.is_live(**id) && !self.paused.contains(id);
-        let stuck: Vec<_> = voters.intersection(&self.stuck).filter(is_only_stuck).collect();
+        let live_with = |verdicts: &[Verdict]| -> Vec<u64> {
+            let matches = |id: &u64| self.verdicts.get(id).is_some_and(|it| verdicts.contains(it));
+            voters.iter().copied().filter(|id| self.is_live(*id) && matches(id)).collect()
+        };
+        let full = live_with(&[Verdict::Paused]);
+        let stuck = live_with(&[Verdict::Corrupt, Verdict::Stuck]);
         if live - full.len() - stuck.len() >= quorum || force {
             return Ok(());
         }
@@ -181,7 +176,7 @@ impl View {
         }
         if live >= quorum {
             return Err(MemberError::QuorumAtRisk(format!(
-                "this change would block writes, because the disks of nodes {full:?} are full; \
+                "this change would block writes, because nodes {full:?} are out of space; \
                 free up space or replace those nodes first"
             )));
         }
@@ -212,8 +207,7 @@ mod tests {
             leaving: BTreeSet::new(),
             nodes: voters.iter().map(|id| (*id, format!("h:{id}"))).collect(),
             live: live.iter().copied().collect(),
-            paused: BTreeSet::new(),
-            stuck: BTreeSet::new(),
+            verdicts: BTreeMap::new(),
             matched: BTreeMap::from([(4, 5_000)]),
             last_log_index: 6_000,
         }

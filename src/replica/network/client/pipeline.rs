@@ -20,7 +20,8 @@ use crate::storage::purge_guard::ReadProgress;
 use crate::timings::Rpc;
 use crate::types::Types;
 
-/// Minimum assumed bandwidth in bytes per second, used to extend the timeout for large messages.
+/// Minimum assumed bandwidth in bytes per second, used to extend the timeout for large messages. A
+/// slower peer must report that the bytes are arriving.
 const MIN_BYTES_PER_SECOND: usize = 128 << 10;
 
 impl Peer {
@@ -80,6 +81,7 @@ impl Peer {
                     let in_flight = in_flight.lock();
                     (awaited(&in_flight).is_some(), peer.response_timeout(&in_flight))
                 };
+                let activity = peer.local.progress.activity_of(peer.target);
                 let result = tokio::select! {
                     biased;
                     result = tokio::time::timeout(timeout, replies.message()) => Some(result),
@@ -88,6 +90,10 @@ impl Peer {
                 let result = match result {
                     None => Err(peer.too_slow()),
                     Some(Err(_)) if !has_in_flight => continue,
+                    // Sending the message again would discard the part that has arrived.
+                    Some(Err(_)) if peer.local.progress.activity_of(peer.target) != activity => {
+                        continue;
+                    }
                     Some(Err(_)) => Err(timed_out("append request")),
                     Some(Ok(Ok(None))) => return None,
                     Some(Ok(Ok(Some(reply)))) => peer.credit_reply(reply, &mut in_flight.lock()),

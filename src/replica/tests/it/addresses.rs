@@ -103,7 +103,7 @@ async fn reaches_member_at_ping_source_while_dns_is_stale() {
     let mut client = ReplicationClient::new(endpoint.connect_with_connector_lazy(connector));
     let keep_pinging = async {
         loop {
-            let ping = pb::IdentifyRequest { address: name.clone() };
+            let ping = pb::IdentifyRequest { address: name.clone(), ..Default::default() };
             client.identify(from_to(ping, 3, 1, &cluster_id().unwrap())).await.unwrap();
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use llm_config_domain::query;
+use llm_config_replica::fitness::Verdict;
 use llm_config_replica::{MemberChange, MemberError, ProposeError, Replica, Tuning};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,6 +25,8 @@ struct Proxy {
     drops_large: AtomicBool,
     rejects_new: AtomicBool,
     delay_ms: AtomicU64,
+    /// The rate of each connection, or 0 for no limit.
+    bytes_per_second: AtomicU64,
 }
 
 impl Proxy {
@@ -42,12 +45,13 @@ impl Proxy {
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
         let (queue, mut queued) = tokio::sync::mpsc::channel(DELAYED_READS);
+        let this = &self;
         let receive = async move {
             let mut buffer = vec![0; 64 << 10];
             let mut is_dead = false;
             while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
-                is_dead |= count > 4_000 && self.drops_large.load(Ordering::Relaxed);
-                let delay = self.delay_ms.load(Ordering::Relaxed);
+                is_dead |= count > 4_000 && this.drops_large.load(Ordering::Relaxed);
+                let delay = this.delay_ms.load(Ordering::Relaxed);
                 let due = tokio::time::Instant::now() + Duration::from_millis(delay);
                 if !is_dead {
                     queue.send((due, buffer[..count].to_vec())).await.unwrap();
@@ -58,7 +62,16 @@ impl Proxy {
         let deliver = async {
             while let Some((due, bytes)) = queued.recv().await {
                 tokio::time::sleep_until(due).await;
-                to_server.write_all(&bytes).await?;
+                let rate = self.bytes_per_second.load(Ordering::Relaxed);
+                if rate == 0 {
+                    to_server.write_all(&bytes).await?;
+                    continue;
+                }
+                for packet in bytes.chunks(4_096) {
+                    tokio::time::sleep(Duration::from_millis(packet.len() as u64 * 1_000 / rate))
+                        .await;
+                    to_server.write_all(packet).await?;
+                }
             }
             Ok(())
         };
@@ -224,6 +237,40 @@ async fn restarted_node_turns_ready_while_writes_overlap() {
     eventually("node 3 is ready", || cluster.node(3).ready()).await;
     writer.abort();
     writer.await.unwrap_err();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_on_a_thin_link_receives_a_large_entry() {
+    let (cluster, proxies) = start_proxied().await;
+    retry(cluster.node(1), MemberChange::Demote { id: 3 }).await.unwrap();
+    proxies[2].bytes_per_second.store(40_000, Ordering::Relaxed);
+    propose(cluster.node(1), set_text("large", &format!("\"{}\"", "x".repeat(250_000)))).await;
+    let has_entry = || query::get(&cluster.node(3).view(), &address("large")).is_ok();
+    eventually("node 3 has the entry", has_entry).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clean_restart_is_no_failure_but_being_stuck_is() {
+    let (mut cluster, _proxies) = start_proxied().await;
+    let verdict = |cluster: &Cluster| cluster.node(1).assessments()[&3].verdict;
+    eventually("node 3 is fit", || verdict(&cluster) == Verdict::Fit).await;
+    cluster.stop_node(3).await;
+    eventually("node 3 is down", || !cluster.node(1).assessments()[&3].down_for.is_zero()).await;
+    cluster.start_node(3).await.unwrap();
+    eventually("node 3 is back", || verdict(&cluster) != Verdict::Down).await;
+    assert!(verdict(&cluster).is_available(), "{:?}", verdict(&cluster));
+
+    eventually("node 3 is steady", || !cluster.node(1).assessments()[&3].fit_for.is_zero()).await;
+    cluster.pause_apply(3, true);
+    write(cluster.node(1), "missed", 1).await;
+    eventually("node 3 has failed", || !cluster.node(1).assessments()[&3].failed_for.is_zero())
+        .await;
+    cluster.pause_apply(3, false);
+    eventually("node 3 is recovering", || verdict(&cluster) == Verdict::Recovering).await;
+    assert_eq!(cluster.node(1).progress().failure_tolerance, 0);
+    assert_contains(&cluster.node(1).member_warnings().concat(), "node 3 failed recently");
     cluster.stop().await;
 }
 

@@ -8,7 +8,9 @@ use llm_config_domain::{
 };
 use llm_config_replica::{MemberChange, MemberError, ProposeError, Replica, Tuning};
 
-use crate::support::{Cluster, address, delete, eventually, set, set_large, test_deadline};
+use crate::support::{
+    Cluster, address, assert_contains, delete, eventually, set, set_large, test_deadline,
+};
 
 const QUOTA: u64 = 96 << 20;
 
@@ -36,19 +38,20 @@ async fn propose(replica: &Replica, command: Command) -> Result<(), ProposeError
     })
 }
 
-/// The entries alone exceed the quota. Otherwise, node 3 could recover at any time by purging its log.
-async fn start_with_quota_on_node_3() -> Cluster {
+/// Restarts nodes with a quota that the entries alone exceed, so that purging the log can't help.
+async fn start_with_smaller_quota_on(ids: &[u64]) -> Cluster {
     let mut cluster = Cluster::start_tuned(3, &Tuning { storage_quota_bytes: 0, ..tuning() }).await;
     for number in 0..20 {
         propose(cluster.node(1), large(number)).await.unwrap();
     }
     cluster.converged().await;
-    cluster.stop_node(3).await;
-    cluster
-        .start_node_tuned(3, Tuning { storage_quota_bytes: 16 << 20, ..tuning() })
-        .await
-        .unwrap();
-    cluster.all_ready().await;
+    for id in ids {
+        cluster.stop_node(*id).await;
+    }
+    for id in ids {
+        let small = Tuning { storage_quota_bytes: 16 << 20, ..tuning() };
+        cluster.start_node_tuned(*id, small).await.unwrap();
+    }
     cluster
 }
 
@@ -104,17 +107,13 @@ async fn full_store_rejects_only_new_values() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_voter_blocks_writes_cluster_wide() {
-    let cluster = start_with_quota_on_node_3().await;
-    let reason = write_until_full(cluster.node(1)).await;
-    assert!(reason.contains("node 3"), "{reason}");
-    eventually("node 3 reports that it is full", || cluster.node(3).stats().space.quota_full).await;
+async fn full_voters_block_writes_cluster_wide() {
+    let cluster = start_with_smaller_quota_on(&[2, 3]).await;
+    cluster.all_ready().await;
+    write_until_full(cluster.node(1)).await;
     for node in cluster.running() {
         let error = propose(node, set("small", 1)).await.unwrap_err();
-        assert!(
-            matches!(&error, ProposeError::StorageFull(reason) if reason.contains("node 3")),
-            "{error}"
-        );
+        assert!(matches!(&error, ProposeError::StorageFull(_)), "{error}");
     }
     for number in 0..10 {
         propose(cluster.node(2), delete(&key(number))).await.unwrap();
@@ -127,9 +126,23 @@ async fn full_voter_blocks_writes_cluster_wide() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stopped_full_voter_does_not_block_writes() {
-    let mut cluster = start_with_quota_on_node_3().await;
-    write_until_full(cluster.node(1)).await;
+async fn voter_with_a_smaller_quota_pauses_and_keeps_history() {
+    let mut cluster = start_with_smaller_quota_on(&[3]).await;
+    eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
+    wait_until_writable(cluster.node(1)).await;
+    for number in 0..10 {
+        propose(cluster.node(1), delete(&key(number))).await.unwrap();
+    }
+
+    // Node 3 is needed now, and could make room by discarding the deleted entries.
+    cluster.stop_node(2).await;
+    cluster.converged().await;
+    wait_for_cleanups(cluster.node(3)).await;
+    assert_eq!(oldest_revision(cluster.node(1)), 1);
+    assert!(has_history(cluster.node(1), &key(0)));
+    assert_contains(&write_until_full(cluster.node(1)).await, "node 3");
+
+    cluster.start_node(2).await.unwrap();
     cluster.stop_node(3).await;
     wait_until_writable(cluster.node(1)).await;
     cluster.stop().await;

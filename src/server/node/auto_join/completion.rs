@@ -112,6 +112,12 @@ fn next_step(service: &Service, voters_min: Option<usize>) -> Next {
             }
             // A standby stays ready during a leader change and during its own promotion.
             _ if service.joining().is_none() => Next::Standby,
+            Some(LearnerState::QuotaFull) => {
+                Next::Wait("cannot become a voter: --storage-quota is too small for the data")
+            }
+            Some(LearnerState::BrokenLink) => Next::Wait(
+                "cannot become a voter: a link to a voter is broken; see `llm-config status`",
+            ),
             _ => Next::Wait("joining the cluster: waiting for the leader to promote this node"),
         };
     }

@@ -15,17 +15,27 @@ pub(super) const POLICY: Policy = Policy {
     swap_delay: Duration::from_secs(10),
 };
 
+/// Describes a member that has had `verdict` for some time.
+pub(super) fn assessment(verdict: Verdict, seconds: u64) -> Assessment {
+    let time_if = |applies| Duration::from_secs(if applies { seconds } else { 0 });
+    Assessment {
+        verdict,
+        is_stopping: verdict == Verdict::Stopping,
+        failed_for: time_if(verdict.has_failed()),
+        down_for: time_if(verdict == Verdict::Down),
+        fit_for: time_if(verdict == Verdict::Fit),
+    }
+}
+
 pub(super) fn voter(id: u64) -> Observed {
     Observed {
         id,
         learner: None,
-        liveness: Liveness::Running,
+        assessment: assessment(Verdict::Fit, 0),
         is_retired: false,
         is_removed: false,
         is_leader: false,
         is_standby: false,
-        failed_for: None,
-        steady_for: None,
         zone: None,
     }
 }
@@ -47,7 +57,6 @@ impl Machine {
     }
 
     fn observe(&self) -> Observed {
-        let age = Duration::from_secs(self.age);
         let learner = match (self.role, self.condition) {
             ("voter" | "leader", _) => None,
             ("replica", _) => Some(LearnerState::ReadReplica),
@@ -56,19 +65,19 @@ impl Machine {
             (_, "stuck") => Some(LearnerState::CatchingUp),
             _ => Some(LearnerState::Standby),
         };
-        let has_failed = self.votes() && matches!(self.condition, "down" | "stuck");
+        let verdict = match self.condition {
+            "down" => Verdict::Down,
+            "stuck" => Verdict::Stuck,
+            "stopping" => Verdict::Stopping,
+            "skewed" => Verdict::WrongClock,
+            _ => Verdict::Fit,
+        };
         Observed {
             learner,
-            liveness: match self.condition {
-                "down" => Liveness::DownFor(age),
-                "stopping" => Liveness::Stopping,
-                _ => Liveness::Running,
-            },
+            assessment: assessment(verdict, self.age),
             is_retired: self.condition == "retired",
             is_leader: self.role == "leader",
             is_standby: self.role == "standby",
-            failed_for: has_failed.then_some(age),
-            steady_for: (learner == Some(LearnerState::Standby)).then_some(age),
             zone: self.zone.map(str::to_owned),
             ..voter(self.id)
         }
@@ -111,6 +120,14 @@ fn standby_takes_vote_of_stopping_or_failed_voter() {
     check("voter voter:stuck voter:down standby", None);
     check("voter voter voter:down standby:stopping standby:retired standby:stuck", None);
     check("voter voter voter:stopping manual replica unfinalized", None);
+}
+
+#[test]
+fn standby_with_a_wrong_clock_replaces_only_a_failed_voter() {
+    check("voter voter voter:stopping standby:skewed", None);
+    check("voter voter voter:down standby:skewed", Swap { old: 3, new: 4 });
+    check("voter voter voter:down standby:skewed standby", Swap { old: 3, new: 5 });
+    check("voter voter voter:skewed standby", None);
 }
 
 #[test]

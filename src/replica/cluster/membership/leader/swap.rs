@@ -1,11 +1,12 @@
 //! Moves a vote from a voter to a standby. Both nodes remain members and keep their data.
 
 use llm_config_domain::{Operation, UpdateMembership};
-use llm_config_proto::internal::identify_reply::StopState;
 
 use super::{ActiveChange, Step, View, conflict, voters_without};
 use crate::cluster::leader_transfer;
+use crate::cluster::ping::ping_node;
 use crate::failpoint::crash_point;
+use crate::fitness::{self, Verdict};
 
 impl ActiveChange {
     pub(super) async fn swap(&self, view: &View, old: u64, new: u64) -> Step {
@@ -23,7 +24,7 @@ impl ActiveChange {
             ));
         }
         self.check_eligible(view, new)?;
-        self.check_staying(view, new).await?;
+        self.check_available(view, new).await?;
         // Joint consensus commits nothing unless both majorities make progress.
         view.check_quorum(&view.voters, self.force)?;
         view.check_quorum(&voters, self.force)?;
@@ -45,12 +46,14 @@ impl ActiveChange {
         Ok(())
     }
 
-    /// Checks that node `id` has not been told to stop since it was chosen.
-    async fn check_staying(&self, view: &View, id: u64) -> Step {
-        match self.identify(id, &view.nodes[&id]).await {
-            Ok(reply) if reply.stop_state() == StopState::Running => Ok(()),
-            _ => conflict(format!("node {id} is stopping or not responding")),
+    /// Checks that node `id` has neither failed nor been told to stop since it was chosen.
+    async fn check_available(&self, view: &View, id: u64) -> Step {
+        let responds = ping_node(&self.node, id, &view.nodes[&id]).await.is_ok();
+        let verdict = fitness::verdicts(&self.node).remove(&id);
+        if !responds || !verdict.is_some_and(Verdict::is_available) {
+            return conflict(format!("node {id} is stopping or has failed"));
         }
+        Ok(())
     }
 
     /// Keeps the leader from giving a vote back to a node that an operator demotes.

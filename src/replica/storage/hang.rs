@@ -1,4 +1,4 @@
-//! Disk stall detection.
+//! Detects a disk that hangs.
 //!
 //! An fsync that never returns doesn't show up in any latency histogram, so this module tracks the
 //! age of the oldest pending write instead. If no write completes for a minute, the node exits so
@@ -17,7 +17,7 @@ use crate::storage::directory::is_dir;
 
 pub(crate) const ROUND: Duration = Duration::from_millis(250);
 /// The node exits after its disk has been unresponsive for this long.
-pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// An error is logged if the first fsync at startup takes longer than this.
 const SLOW_PROBE_THRESHOLD: Duration = Duration::from_secs(3);
 
@@ -39,7 +39,7 @@ impl Pending {
 }
 
 /// Counts consecutive polling rounds in which writes were pending but none completed. Using rounds
-/// instead of elapsed time avoids mistaking a suspended process for a stalled disk.
+/// instead of elapsed time avoids mistaking a suspended process for a hung disk.
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
     finished: u64,
@@ -61,9 +61,9 @@ impl Rounds {
 
 /// How long the disk had been unresponsive as of the last round.
 #[derive(Debug, Default)]
-pub(crate) struct Stall(AtomicU64);
+pub(crate) struct DiskWait(AtomicU64);
 
-impl Stall {
+impl DiskWait {
     pub(crate) fn set(&self, age: Duration) {
         self.0.store(u64::try_from(age.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -74,7 +74,7 @@ impl Stall {
 }
 
 /// Returns an error if the disk is unresponsive. Startup blocks on the disk in many places before
-/// the stall detector is running.
+/// the detector is running.
 pub(crate) async fn probe(data_dir: &Path) -> Result<(), StartError> {
     if !is_dir(data_dir) {
         return Ok(());
@@ -89,13 +89,13 @@ pub(crate) async fn probe(data_dir: &Path) -> Result<(), StartError> {
         return Ok(());
     }
     tracing::error!(data_dir = %data_dir.display(), "disk is not responding; delaying startup");
-    match tokio::time::timeout(STALL_TIMEOUT, probing).await {
+    match tokio::time::timeout(HANG_TIMEOUT, probing).await {
         Ok(_) => Ok(()),
-        Err(_) => Err(stall_error(data_dir, STALL_TIMEOUT)),
+        Err(_) => Err(hang_error(data_dir, HANG_TIMEOUT)),
     }
 }
 
-pub(crate) fn stall_error(data_dir: &Path, age: Duration) -> StartError {
+pub(crate) fn hang_error(data_dir: &Path, age: Duration) -> StartError {
     StartError::Runtime(format!(
         "{}: the disk has not responded for {}s; check the disk and restart the node",
         data_dir.display(),
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn detects_stall_only_without_progress() {
+    fn detects_hang_only_without_progress() {
         let (pending, mut rounds) = (Pending::default(), Rounds::default());
         assert_eq!(rounds.next(&pending), Duration::ZERO, "no pending writes");
         pending.begin();
