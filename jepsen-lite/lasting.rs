@@ -17,11 +17,11 @@ use crate::observer::{self, Observer};
 use crate::report::Verdict;
 use crate::run::{self, class_name};
 
-const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lets the nodes open all of their connections, as in a cluster that has been running.
 const WARM_UP: Duration = Duration::from_secs(2);
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
-const BUSY_INTERVAL: Duration = Duration::from_millis(20);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+pub const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 const QUIET_INTERVAL: Duration = Duration::from_secs(60);
 const ELECTIONS_PER_FIVE_MINUTES: u64 = 5;
 /// An election can make a node unready for a moment.
@@ -133,8 +133,10 @@ impl Scenario<'_> {
         let mut violations = observed.check();
         violations.extend(self.check_report(&observed, &period));
         violations.extend(self.check_readiness(&observed, &period));
-        violations.extend(self.check_elections(term(&lab).saturating_sub(first_term)));
-        violations.extend(self.check_tolerance(&mut lab, &slots)?);
+        violations
+            .extend(check_elections(term(&lab).saturating_sub(first_term), self.options.time));
+        let voters = lab.members();
+        violations.extend(check_tolerance(&mut lab, &voters, &slots, self.interrupted)?);
         let evidence = fault.heal(&mut lab)?;
         let is_healthy = |target| {
             observer::claims(&target)
@@ -176,17 +178,8 @@ impl Scenario<'_> {
         Ok(lab)
     }
 
-    /// Polls a condition. Returns false on timeout.
     fn wait(&self, timeout: Duration, condition: impl Fn() -> bool) -> anyhow::Result<bool> {
-        let deadline = Instant::now() + timeout;
-        while Instant::now() < deadline {
-            ensure!(!self.interrupted.load(Ordering::Relaxed), "interrupted");
-            if condition() {
-                return Ok(true);
-            }
-            thread::sleep(SAMPLE_INTERVAL);
-        }
-        Ok(false)
+        wait(self.interrupted, timeout, condition)
     }
 
     /// Checks that a health message points to the faulty node in time.
@@ -221,29 +214,51 @@ impl Scenario<'_> {
             Some(format!("{time:?} ms: node {node} was unready"))
         })
     }
-
-    fn check_elections(&self, elections: u64) -> Option<String> {
-        println!("  elections: {elections}");
-        let limit = ELECTIONS_PER_FIVE_MINUTES * self.options.time.div_ceil(300);
-        (elections > limit).then(|| format!("more than {limit} elections"))
-    }
-
-    /// If any node claims that a voter can fail, stops the one that is needed most, and writes.
-    fn check_tolerance(&self, lab: &mut Lab, faulty: &[u8]) -> anyhow::Result<Option<String>> {
-        if lab.views().iter().all(|(_, view)| view.failure_tolerance == 0) {
-            return Ok(None);
-        }
-        let leader = lab.leader().map(|(slot, _)| slot);
-        let need = |slot: &u8| (!faulty.contains(slot), Some(*slot) == leader);
-        let victim = lab.members().into_iter().max_by_key(need).context("no members")?;
-        lab.kill(victim)?;
-        let writes = || lab.targets.now().iter().any(observer::write);
-        let has_resumed = self.wait(Duration::from_millis(RESUME_MS), writes)?;
-        lab.start(victim)?;
-        Ok((!has_resumed).then(|| format!("failure tolerance 1, but writes need node {victim}")))
-    }
 }
 
-fn term(lab: &Lab) -> u64 {
+/// Polls a condition. Returns false on timeout.
+pub fn wait(
+    interrupted: &AtomicBool,
+    timeout: Duration,
+    condition: impl Fn() -> bool,
+) -> anyhow::Result<bool> {
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        ensure!(!interrupted.load(Ordering::Relaxed), "interrupted");
+        if condition() {
+            return Ok(true);
+        }
+        thread::sleep(SAMPLE_INTERVAL);
+    }
+    Ok(false)
+}
+
+pub fn check_elections(elections: u64, seconds: u64) -> Option<String> {
+    println!("  elections: {elections}");
+    let limit = ELECTIONS_PER_FIVE_MINUTES * seconds.div_ceil(300);
+    (elections > limit).then(|| format!("more than {limit} elections"))
+}
+
+/// If any node claims that a voter can fail, stops the one that is needed most, and writes.
+pub fn check_tolerance(
+    lab: &mut Lab,
+    voters: &[u8],
+    faulty: &[u8],
+    interrupted: &AtomicBool,
+) -> anyhow::Result<Option<String>> {
+    if lab.views().iter().all(|(_, view)| view.failure_tolerance == 0) {
+        return Ok(None);
+    }
+    let leader = lab.leader().map(|(slot, _)| slot);
+    let need = |slot: &u8| (!faulty.contains(slot), Some(*slot) == leader);
+    let victim = voters.iter().copied().max_by_key(need).context("no voters")?;
+    lab.kill(victim)?;
+    let writes = || lab.targets.now().iter().any(observer::write);
+    let has_resumed = wait(interrupted, Duration::from_millis(RESUME_MS), writes)?;
+    lab.start(victim)?;
+    Ok((!has_resumed).then(|| format!("failure tolerance 1, but writes need node {victim}")))
+}
+
+pub fn term(lab: &Lab) -> u64 {
     lab.views().iter().map(|(_, view)| view.term).max().unwrap_or(0)
 }

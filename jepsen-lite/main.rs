@@ -9,6 +9,7 @@ mod lasting;
 mod matrix;
 mod nemesis;
 mod observer;
+mod pairs;
 mod report;
 mod run;
 mod seeded;
@@ -52,6 +53,8 @@ enum Command {
     Elections(elections::Options),
     /// Leave partial faults in place, and check health reports and writes (same exit codes as `run`)
     Liveness(lasting::Options),
+    /// Combine each lasting fault with a routine operation (same exit codes as `run`)
+    Pairs(pairs::Options),
     /// Verify that the checkers catch each seeded bug (exits with 1 if any bug is missed)
     Bugs(Bugs),
     /// Summarize reports and exit with the worst result
@@ -147,6 +150,7 @@ fn main() -> ExitCode {
         Command::Matrix(options) => matrix::matrix(&options),
         Command::Elections(options) => check_elections(&options),
         Command::Liveness(options) => lasting::check(&options).map(Verdict::code),
+        Command::Pairs(options) => pairs::check(&options).map(Verdict::code),
         Command::Bugs(args) => check_bugs(args),
         Command::Sum { paths } => sum(&paths),
         Command::Check(args) => check(&args),

@@ -153,6 +153,8 @@ pub struct Node {
     pub page: Option<Page>,
     /// The binary to use the next time the node starts.
     pub binary: PathBuf,
+    /// Options that only this node gets at its next start.
+    pub options: Vec<String>,
     pub server: Option<Server>,
     pub member: bool,
     pub expectation: Expectation,
@@ -292,6 +294,7 @@ impl Lab {
                 group: group.transpose()?,
                 page: page.transpose()?,
                 binary: previous_server.unwrap_or(&settings.server).clone(),
+                options: Vec::new(),
                 server: None,
                 member,
                 expectation: Expectation::Stopped,
@@ -393,9 +396,8 @@ impl Lab {
         let dir = Path::new(run_file::DIR).join(&self.settings.run);
         command.arg("--bootstrap-token-file").arg(dir.join(ADMINISTRATOR_FILE));
         command.arg("--master-key-file").arg(dir.join(MASTER_KEY_FILE));
-        // A spare must wait to be added manually, and the previous release may not have the option.
-        if self.settings.automatic_membership && node.member && node.binary == self.settings.server
-        {
+        // A spare must wait to be added manually.
+        if self.settings.automatic_membership && node.member {
             command.arg("--join-token-file").arg(dir.join(JOIN_TOKEN_FILE));
             if self.settings.quick_eviction {
                 command.args(["--dead-voter-timeout", "5s"]);
@@ -428,7 +430,7 @@ impl Lab {
             command.env("LD_PRELOAD", shim.library()).env("LCJL_SHIM", page.path());
             command.env("LCJL_DATA", node.data());
         }
-        command.args(&self.settings.server_options);
+        command.args(&self.settings.server_options).args(&node.options);
         Ok(command)
     }
 

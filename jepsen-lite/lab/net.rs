@@ -53,7 +53,7 @@ impl Port {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Network {
     run: String,
     chains: u32,
@@ -126,6 +126,13 @@ impl Network {
 
     pub fn heal(&mut self, cut: Cut) -> anyhow::Result<()> {
         self.nft(&format!("delete chain bridge lcjl {}", cut.chain)).map(drop)
+    }
+
+    /// Plugs a port into the bridge, or unplugs it. The node's own interface stays up.
+    pub fn set_connected(&self, port: Port, is_connected: bool) -> anyhow::Result<()> {
+        let master = if is_connected { "master br0" } else { "nomaster" };
+        command::line(&format!("ip -n {} link set {} {master}", self.bridge(), port.veth()))
+            .map(drop)
     }
 
     /// Rate-limits traffic to a port. `rate` uses `tc` syntax.

@@ -26,7 +26,7 @@ mod starve;
 mod storage;
 mod thin;
 mod upgrade;
-mod wipe;
+pub mod wipe;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

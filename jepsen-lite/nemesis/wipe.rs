@@ -132,7 +132,7 @@ pub(super) fn replace(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     Outcome::installed(name, &[], evidence)
 }
 
-pub(super) fn set_target_size(lab: &Lab, voters: usize) -> anyhow::Result<()> {
+pub fn set_target_size(lab: &Lab, voters: usize) -> anyhow::Result<()> {
     let body = serde_json::json!({"target_voters": voters});
     let mut members = lab.nodes.iter().filter(|node| node.member);
     let is_set = members.any(|node| {
