@@ -4,18 +4,22 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::ValueEnum;
 
 use super::{READY_TIMEOUT, STANDBY};
 use crate::lab::net::{Cut, Network, Port};
 use crate::lab::shim::Field;
-use crate::lab::{Lab, ballast};
+use crate::lab::{Lab, ballast, control};
 use crate::nemesis::partial::Partial;
 use crate::nemesis::{ActiveFault as _, Class};
 
 /// Slightly longer than a disk write can take before the server calls the disk hung.
 const SLOW_SYNC_MICROS: i64 = 3_000_000;
+const QUOTA_FULL: &str = "llm_config_storage_full{cause=\"quota\"}";
+/// The smallest quota that the server accepts.
+const SMALL_QUOTA_BYTES: u64 = 64 << 20;
+const BALLAST_VERSIONS: u64 = SMALL_QUOTA_BYTES * 5 / 4 / ballast::BYTES;
 const CLOCK_OFFSET_NS: i64 = 60_000_000_000;
 /// A flapping node is cut off for less than the swap delay, and returns for long enough to catch up.
 const FLAP: [(bool, Duration); 2] =
@@ -72,9 +76,10 @@ impl Fault {
             }
             Kind::FlappingVoter => flap(lab.network.clone(), follower),
             Kind::SmallStandby => {
-                ballast::load(lab.node(leader)?.http(), rand::random)?;
+                let http = lab.node(leader)?.http();
+                (0..BALLAST_VERSIONS).try_for_each(|_| ballast::load(http, rand::random))?;
                 slots = vec![STANDBY];
-                restart_standby(lab, vec!["--storage-quota=1MiB".to_owned()])?;
+                restart_standby(lab, vec![format!("--storage-quota={SMALL_QUOTA_BYTES}")])?;
                 Cause::Quota
             }
             Kind::UnlinkedStandby => {
@@ -108,7 +113,11 @@ impl Fault {
                 let Ok(result) = thread.join() else { bail!("the flapping thread panicked") };
                 result?;
             }
-            Cause::Quota => restart_standby(lab, Vec::new())?,
+            Cause::Quota => {
+                let is_full = control::metric(lab.node(STANDBY)?.metrics(), QUOTA_FULL)? > 0.0;
+                ensure!(is_full, "the standby's quota is not full");
+                restart_standby(lab, Vec::new())?;
+            }
             Cause::Link(cut) => lab.network.heal(cut)?,
         }
         self.stopped.iter().try_for_each(|slot| lab.start(*slot))

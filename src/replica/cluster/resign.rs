@@ -76,7 +76,7 @@ impl fmt::Display for Reason {
             Self::Stopping => f.write_str("it is shutting down"),
             Self::NewAddress => f.write_str("its address changed"),
             Self::Stall(stall) => write!(f, "it {stall}"),
-            Self::BrokenLinks => f.write_str("its broken links cut off a voter"),
+            Self::BrokenLinks => f.write_str("its links to other voters are broken"),
             Self::Unreachable => {
                 f.write_str("most peers cannot reach it; check --advertise-raft and the firewall")
             }
@@ -156,7 +156,10 @@ fn find_reason(node: &Node, lost_link: Option<Reason>) -> Option<Reason> {
     if local.addresses.has_moved(local.node_id()) {
         return Some(Reason::NewAddress);
     }
-    if links::cuts_off_a_voter(node) {
+    // A leader that only has its open connections would lose every node that restarts. If writes
+    // already fail, it doesn't wait for the verdict.
+    let is_unlinked = fitness::verdicts(node).get(&local.node_id()) == Some(&Verdict::Unlinked);
+    if is_unlinked || links::cuts_off_a_voter(node) {
         return Some(Reason::BrokenLinks);
     }
     lost_link.or(is_waiting_to_stop(node).then_some(Reason::Stopping))
