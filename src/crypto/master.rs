@@ -139,16 +139,14 @@ pub struct MasterKeys {
 
 impl MasterKeys {
     pub fn load(path: &Path) -> Result<Self, MasterKeyError> {
-        let (keys, metadata) = read(path)?;
-        let keys = Self {
+        let (keys, _) = read(path)?;
+        Ok(Self {
             path: path.to_owned(),
             keys: RwLock::new(keys),
             needed: RwLock::default(),
             problem: RwLock::default(),
             exposed: AtomicBool::new(false),
-        };
-        keys.warn_if_exposed(&metadata);
-        Ok(keys)
+        })
     }
 
     pub fn current(&self) -> Arc<MasterKey> {
@@ -202,7 +200,8 @@ impl MasterKeys {
     }
 
     async fn watch_every(self: Arc<Self>, interval: Duration, closing: CancellationToken) {
-        let mut problem = None;
+        // The first poll checks the permissions. Loading is silent, so that a check can repeat it.
+        let mut problem = self.poll(None).await;
         while closing.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
             problem = self.poll(problem).await;
         }
@@ -617,6 +616,7 @@ mod tests {
         for (mode, exposed) in [(0o600, false), (0o640, true), (0o604, true), (0o400, false)] {
             fs::set_permissions(key_file.path(), fs::Permissions::from_mode(mode)).unwrap();
             let keys = key_file.load();
+            keys.reload().unwrap();
             assert_eq!(keys.exposed.load(Ordering::Relaxed), exposed, "{mode:o}");
         }
     }

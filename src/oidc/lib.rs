@@ -102,15 +102,6 @@ impl JwtVerifier {
         Ok((!verifier.issuers.is_empty()).then_some(verifier))
     }
 
-    /// Checks that [`Self::from_settings`] would succeed, without counting a key refresh.
-    pub fn check_settings(settings: &SecuritySettings) -> Result<(), SettingsError> {
-        struct Unobserved;
-        impl RefreshObserver for Unobserved {
-            fn keys_refreshed(&self, _succeeded: bool) {}
-        }
-        Self::from_settings(settings, Arc::new(Unobserved)).map(drop)
-    }
-
     fn with<'s>(
         issuers: impl IntoIterator<Item = &'s JwtSettings>,
         observer: Arc<dyn RefreshObserver>,

@@ -785,13 +785,20 @@ impl Replica {
         self.inner.node.local.connections.link_problems()
     }
 
+    /// Returns the error for each running peer whose name no longer resolves.
+    #[must_use]
+    pub fn dns_problems(&self) -> BTreeMap<u64, String> {
+        self.inner.node.local.connections.dns_problems()
+    }
+
     /// Describes the problem if this node rejects writes because its data directory is gone.
     #[must_use]
     pub fn data_loss(&self) -> Option<String> {
         lost_files::data_loss(&self.inner.node)
     }
 
-    /// Checks that the data directory has the files that the next start needs. This method blocks.
+    /// Checks that the data directory has the files that the next start needs, and can take a new one.
+    /// This method blocks.
     ///
     /// # Errors
     /// Describes the first missing or unreadable file.

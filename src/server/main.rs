@@ -17,7 +17,7 @@ use llm_config_server::bootstrap::{Bootstrap, bootstrap};
 use llm_config_server::dev::{self, Cluster, Ports};
 use llm_config_server::kubernetes::JobStep;
 use llm_config_server::logging::{self, Format};
-use llm_config_server::node::{Node, NodeError, Sockets};
+use llm_config_server::node::{Node, NodeError, Sockets, rehearse_start};
 use llm_config_server::offline;
 use llm_config_server::prepare::Prepare;
 use llm_config_server::settings::{self, Flags, Settings, SettingsError};
@@ -200,13 +200,19 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
         if let Some(file) = config.filter(|path| path.is_file()).map(Path::to_owned) {
             let flags = serve.flags.clone();
             let matches = matches.clone();
+            let running = settings.to_yaml().ok();
             node.watch_configuration(move || {
-                let loaded = Settings::load_with(flags.clone(), &matches, Some(&file), stored_id);
-                // The error can quote the file, and `/health` needs no token.
-                let advice = "run `serve --print-config` with the same options to see the error";
-                loaded
-                    .err()
-                    .map(|_| format!("--config {} no longer loads; {advice}", file.display()))
+                match Settings::load_with(flags.clone(), &matches, Some(&file), stored_id) {
+                    // The node already rehearses a start with its own settings.
+                    Ok(loaded) if loaded.to_yaml().ok() == running => None,
+                    Ok(loaded) => rehearse_start(&loaded).err().map(|error| error.to_string()),
+                    // The error can quote the file, and `/health` needs no token.
+                    Err(_) => Some(format!(
+                        "--config {} no longer loads; run `serve --print-config` with the same \
+                         options to see the error",
+                        file.display()
+                    )),
+                }
             });
         }
         let result = signals.or_failure(node.failure()).await;

@@ -63,6 +63,9 @@ fn broken_configuration_file_degrades_the_node_without_being_quoted() {
     assert!(!node.get("/health").unwrap().json().to_string().contains("hunter2"));
     assert_eq!(node.metric("llm_config_restart_problems"), Some(1.0));
     assert!(node.get_ok("/health/ready").is_some());
+    // The running node never reads this file, but its next start would.
+    fs::write(&file, "master-key-file: /nonexistent/master-key\n").unwrap();
+    wait_for_check(node, "restart", "--master-key-file /nonexistent/master-key", 200);
     fs::write(&file, "log-level: debug\n").unwrap();
     wait_for_check(node, "restart", "healthy", 200);
 }

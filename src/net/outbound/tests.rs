@@ -71,7 +71,7 @@ async fn tunnels_https_without_sending_proxy_credentials_to_target() {
     let certificate = file("certificate", pair.cert.pem());
     let key = file("key", pair.signing_key.serialize_pem());
     let (proxy, client) = start_proxy("http", outgoing("--test", &certificate.path).unwrap()).await;
-    let tls = ServerTls::for_clients(Files { certificate, key }, None).unwrap();
+    let tls = ServerTls::for_clients(Files { certificate, key }, None, Default::default()).unwrap();
 
     let status = get(&client, "https://id.invalid/keys");
     let (mut stream, _) = proxy.accept().await.unwrap();

@@ -12,6 +12,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::audience::{Audience, Test};
 use super::error::TlsError;
 use super::file::{File, Files};
 use super::material::{FileSet, Material};
@@ -33,12 +34,17 @@ pub type ServerTls = Reloading<Server>;
 
 impl Reloading<Server> {
     /// Loads the listener configuration. If `client_ca` is set, client certificates are requested
-    /// but optional. An untrusted certificate fails the handshake.
+    /// but optional. An untrusted certificate fails the handshake. A reload is rejected if it would lock
+    /// out the `audience`.
     ///
     /// # Errors
     /// See [`TlsError`].
-    pub fn for_clients(files: Files, client_ca: Option<File>) -> Result<Arc<Self>, TlsError> {
-        let set = FileSet { identity: files, ca: client_ca };
+    pub fn for_clients(
+        files: Files,
+        client_ca: Option<File>,
+        audience: Audience,
+    ) -> Result<Arc<Self>, TlsError> {
+        let set = FileSet { identity: files, ca: client_ca, audience_ca: audience.ca.clone() };
         let files = set.clone();
         Self::load(set, move |material| {
             let verifier = match (&files.ca, &material.roots) {
@@ -46,7 +52,10 @@ impl Reloading<Server> {
                 _ => None,
             };
             let config = server(&files, &material, verifier, &[HTTP2, HTTP1])?;
-            Ok(Built { config: Server { config: Arc::new(config) }, distrust: None })
+            Ok(Built {
+                config: Server { config: Arc::new(config) },
+                tests: audience.test(&material),
+            })
         })
     }
 
@@ -73,7 +82,7 @@ impl Reloading<Nodes> {
     /// # Errors
     /// See [`TlsError`].
     pub fn for_nodes(node_id: u64, files: Files, ca: File) -> Result<Arc<Self>, TlsError> {
-        let set = FileSet { identity: files, ca: Some(ca.clone()) };
+        let set = FileSet { identity: files, ca: Some(ca.clone()), audience_ca: None };
         let files = set.clone();
         Self::load(set, move |material| {
             check_node(&files.identity.certificate, &material, node_id)?;
@@ -81,7 +90,7 @@ impl Reloading<Nodes> {
             let clients = client_verifier(&ca, &roots, true)?;
             let servers = Arc::new(PeerVerifier(server_verifier(&ca, &roots)?));
             let verified = verify_local_certificate(&material, node_id, &*clients, &*servers);
-            let distrust = verified.err().map(|error| {
+            let chain = verified.map_err(|error| {
                 format!("peers using the CAs in {ca} will reject this node's certificate: {error}")
             });
             let server = server(&files, &material, Some(clients), &[HTTP2])?;
@@ -95,7 +104,7 @@ impl Reloading<Nodes> {
             // A resumed session skips certificate verification, and so would hide an expired chain.
             client.resumption = Resumption::disabled();
             let config = Nodes { server: Arc::new(server), client: Arc::new(client) };
-            Ok(Built { config, distrust })
+            Ok(Built { config, tests: vec![(Test::Chain, chain)] })
         })
     }
 

@@ -80,6 +80,8 @@ impl File {
 pub(crate) struct FileSet {
     pub(crate) identity: Files,
     pub(crate) ca: Option<File>,
+    /// See [`super::Audience::ca`]. A move to another CA replaces it together with the certificate.
+    pub(crate) audience_ca: Option<File>,
 }
 
 type Bytes = Result<Vec<u8>, TlsError>;
@@ -89,6 +91,7 @@ pub(crate) struct Contents {
     certificate: Bytes,
     key: Bytes,
     ca: Option<Bytes>,
+    audience_ca: Option<Bytes>,
 }
 
 /// Parsed and validated certificates and keys.
@@ -101,6 +104,8 @@ pub(crate) struct Material {
     /// The CA that needs a renewal first, apart from `first_to_expire`.
     pub(crate) later_issuer: Option<CertificateInfo>,
     pub(crate) roots: Option<Arc<RootCertStore>>,
+    /// `None` if that file is unusable, because a listener doesn't need it.
+    pub(crate) audience_roots: Option<Arc<RootCertStore>>,
 }
 
 impl FileSet {
@@ -109,6 +114,7 @@ impl FileSet {
             certificate: self.identity.certificate.read(),
             key: self.identity.key.read(),
             ca: self.ca.as_ref().map(File::read),
+            audience_ca: self.audience_ca.as_ref().map(File::read),
         }
     }
 
@@ -145,7 +151,11 @@ impl FileSet {
         let by_expiry = CertificateInfo::by_expiry(&infos, &trusted);
         let first_to_expire = by_expiry.first().copied().unwrap_or(&info).clone();
         let later_issuer = CertificateInfo::most_urgent_later_issuer(&by_expiry).cloned();
-        Ok(Material { identity, info, first_to_expire, later_issuer, roots })
+        let audience_roots = match (&self.audience_ca, contents.audience_ca) {
+            (Some(file), Some(Ok(bytes))) => file.root_store(&bytes).ok(),
+            _ => None,
+        };
+        Ok(Material { identity, info, first_to_expire, later_issuer, roots, audience_roots })
     }
 }
 
@@ -153,8 +163,8 @@ impl Contents {
     /// Hashes the contents, including read errors. The result is only meaningful within this
     /// process.
     pub(crate) fn fingerprint(&self, hasher: &impl BuildHasher) -> u64 {
-        let ca = self.ca.as_ref().map(hashable);
-        hasher.hash_one((hashable(&self.certificate), hashable(&self.key), ca))
+        let cas = [&self.ca, &self.audience_ca].map(|ca| ca.as_ref().map(hashable));
+        hasher.hash_one((hashable(&self.certificate), hashable(&self.key), cas))
     }
 }
 

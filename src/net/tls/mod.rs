@@ -4,6 +4,7 @@
 //! open connections or make authorization decisions. The crypto provider is always passed
 //! explicitly, so the process-wide default is never set or used.
 
+mod audience;
 #[cfg(test)]
 #[path = "../tests/authority/mod.rs"]
 mod authority;
@@ -20,6 +21,7 @@ mod signing_ca;
 #[cfg(test)]
 mod testing;
 
+pub use audience::Audience;
 pub use config::{NodeTls, Nodes, Server, ServerTls, outgoing};
 pub use error::TlsError;
 pub use file::{File, Files};

@@ -4,8 +4,8 @@
 //! once two consecutive polls see the same contents, because the certificate and key are separate
 //! files that can't be replaced atomically.
 //!
-//! A certificate that fails verification never replaces one that works. With nothing better to use,
-//! it is loaded with a warning, because peers may trust a CA that this node doesn't.
+//! A replacement is rejected if it fails a test that the working certificate passes. Other failures
+//! don't count, because peers and clients may trust a CA that this node doesn't, or use another name.
 
 use std::fmt;
 use std::hash::RandomState;
@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::MissedTickBehavior;
 
+use super::audience::{Results, Test};
 use super::error::TlsError;
 use super::material::{Contents, FileSet, Material};
 use super::names::CertificateInfo;
@@ -28,8 +29,7 @@ type Builder<T> = Box<dyn Fn(Material) -> Result<Built<T>, TlsError> + Send + Sy
 
 pub(crate) struct Built<T> {
     pub(crate) config: T,
-    /// Why the local CAs don't accept the certificate, if they are expected to.
-    pub(crate) distrust: Option<String>,
+    pub(crate) tests: Results,
 }
 
 /// A TLS configuration that is rebuilt when its files change.
@@ -53,9 +53,21 @@ struct Current<T> {
 }
 
 impl<T> Current<T> {
-    /// Returns why the other side of a connection would reject the certificate.
-    fn flaw(&self) -> Option<String> {
-        self.info.validity_error().or_else(|| self.built.distrust.clone())
+    /// Returns why `replacement` would lock out someone who accepts this certificate.
+    fn regression(&self, replacement: &Self) -> Option<String> {
+        if self.info.validity_error().is_some() {
+            return None;
+        }
+        if let Some(reason) = replacement.info.validity_error() {
+            return Some(reason);
+        }
+        let mut passed = self.built.tests.iter().filter(|(_, result)| result.is_ok());
+        passed.find_map(|(test, _)| replacement.failure(test)).cloned()
+    }
+
+    fn failure(&self, test: &Test) -> Option<&String> {
+        let (_, result) = self.built.tests.iter().find(|(other, _)| other == test)?;
+        result.as_ref().err()
     }
 
     fn warn_if_flawed(&self, set: &FileSet) {
@@ -64,7 +76,7 @@ impl<T> Current<T> {
             tracing::warn!(
                 "{file}: {reason}; peers will reject it until the certificate and key files are replaced (no restart needed)"
             );
-        } else if let Some(reason) = &self.built.distrust {
+        } else if let Some(reason) = self.failure(&Test::Chain) {
             tracing::warn!("{file}: {reason}");
         }
     }
@@ -102,7 +114,6 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let contents = set.read();
         let fingerprint = contents.fingerprint(&hasher);
         let current = build_current(&set, contents, &build)?;
-        current.warn_if_flawed(&set);
         Ok(Arc::new(Self {
             set,
             build: Box::new(build),
@@ -125,6 +136,8 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         interval: Duration,
         closing: impl Future<Output = ()>,
     ) {
+        // Loading stays silent, so that the restart check can repeat it.
+        self.current.read().warn_if_flawed(&self.set);
         tokio::pin!(closing);
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -171,8 +184,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
 
     fn reload(&self, contents: Contents) -> Result<(), TlsError> {
         let replacement = build_current(&self.set, contents, &self.build)?;
-        let current_works = self.current.read().flaw().is_none();
-        if current_works && let Some(reason) = replacement.flaw() {
+        if let Some(reason) = self.current.read().regression(&replacement) {
             return Err(TlsError::Unusable { file: self.set.identity.certificate.clone(), reason });
         }
         replacement.warn_if_flawed(&self.set);

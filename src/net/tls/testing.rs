@@ -14,8 +14,8 @@ use tokio_rustls::TlsConnector;
 
 use super::authority::{Issued, TestCa};
 use super::{
-    File, Files, Names, NodeTls, PeerScope, Reloads, ServerTls, TlsError, describe_handshake_error,
-    outgoing,
+    Audience, File, Files, Names, NodeTls, PeerScope, Reloading, Reloads, ServerTls, TlsError,
+    describe_handshake_error, outgoing,
 };
 
 fn file(option: &'static str, path: &Path) -> File {
@@ -53,7 +53,7 @@ impl CertDir {
     }
 
     fn clients(&self) -> Result<Arc<ServerTls>, TlsError> {
-        ServerTls::for_clients(self.files(), Some(self.ca()))
+        ServerTls::for_clients(self.files(), Some(self.ca()), Audience::default())
     }
 
     fn node(&self, id: u64) -> Result<Arc<NodeTls>, TlsError> {
@@ -361,7 +361,7 @@ async fn watch_polls_until_stopped() {
     timeout(Duration::from_secs(60), watching).await.expect("watcher should stop").unwrap();
 }
 
-fn reload(tls: &NodeTls) {
+fn reload<T: Send + Sync + 'static>(tls: &Reloading<T>) {
     for _ in 0..4 {
         tls.poll();
     }
@@ -394,6 +394,31 @@ async fn keeps_working_certificate_until_its_replacement_verifies() {
         assert!(is_accepted_by(&new_ca).await);
     }
     assert_eq!(tls.reloads(), Reloads { ok: 2, failed: 2 });
+}
+
+#[test]
+fn client_certificate_is_replaced_unless_it_locks_out_clients() {
+    let own_ca = TestCa::new("own");
+    let other_ca = TestCa::new("other");
+    let dir = CertDir::new(&own_ca, &own_ca.issue("server", &["node1"]));
+    // The second name is not covered, and never was.
+    let audience = Audience { ca: Some(dir.ca()), hosts: vec!["node1".into(), "10.0.0.1".into()] };
+    let tls = ServerTls::for_clients(dir.files(), None, audience).unwrap();
+    let problem_after = |replacement: Issued| {
+        dir.put(&replacement);
+        reload(&tls);
+        tls.problem().unwrap_or_default()
+    };
+    assert!(problem_after(other_ca.issue("server", &["node1"])).contains("will reject"));
+    assert!(problem_after(own_ca.issue("server", &["node2"])).contains("doesn't cover node1"));
+    assert_eq!(tls.reloads().ok, 0);
+    assert_eq!(problem_after(own_ca.issue("server", &["node1", "new-name"])), "");
+
+    dir.write("ca.pem", other_ca.pem());
+    assert_eq!(problem_after(other_ca.issue("server", &["node1"])), "");
+    std::fs::remove_file(dir.ca().path).unwrap();
+    assert_eq!(problem_after(other_ca.issue("server", &["node1"])), "");
+    assert_eq!(tls.reloads().ok, 3);
 }
 
 #[test]

@@ -161,7 +161,7 @@ async fn verifies_issuer_with_custom_ca() {
     let (certificate, key) =
         (file("own", own.cert.pem()), file("key", own.signing_key.serialize_pem()));
     let ca_files = [certificate.path.clone(), file("other", other.cert.pem()).path];
-    let tls = ServerTls::for_clients(Files { certificate, key }, None).unwrap();
+    let tls = ServerTls::for_clients(Files { certificate, key }, None, Default::default()).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("https://{}", listener.local_addr().unwrap());
     let metadata = json!({"issuer": issuer, "jwks_uri": issuer}).to_string();

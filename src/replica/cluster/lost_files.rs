@@ -12,6 +12,7 @@ use crate::network::peer_identity::should_log;
 use crate::node::Node;
 use crate::platform::fs;
 use crate::storage::directory::{SNAPSHOT_POINTER, STATE_POINTER};
+use crate::storage::hang::PROBE_FILE;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// One command may be deleting every node's directory. An idle peer takes a second to notice.
@@ -65,7 +66,8 @@ async fn has_intact_majority(node: &Node) -> bool {
     node.voters().is_majority(&replies.into_keys().collect())
 }
 
-/// Checks that the files for the next start exist. This function performs blocking I/O.
+/// Checks that the files for the next start exist, and that it could create more.
+/// This function performs blocking I/O.
 pub(crate) fn check(node: &Node) -> Result<(), String> {
     if let Some(problem) = data_loss(node) {
         return Err(problem);
@@ -80,7 +82,11 @@ pub(crate) fn check(node: &Node) -> Result<(), String> {
             return Err(format!("{}: {error}; restore it, or replace this node", path.display()));
         }
     }
-    Ok(())
+    // A start creates files, which fails on a volume that is read-only or has no inodes left.
+    let root = node.directory.root();
+    let probe = root.join(PROBE_FILE);
+    let result = fs::File::create(&probe).and_then(|_| fs::remove_file(&probe));
+    result.map_err(|error| format!("{}: cannot create a file: {error}", root.display()))
 }
 
 fn required_files(node: &Node) -> io::Result<Vec<PathBuf>> {

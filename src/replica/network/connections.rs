@@ -80,6 +80,8 @@ struct Errors {
     /// See `cluster::links`.
     link_check: Option<String>,
     drops_large_messages: bool,
+    /// Cached addresses keep working, so this only matters to the next process.
+    dns: Option<String>,
     calls: Option<FailedCalls>,
     /// When the last failure of a forwarded write expires.
     forward_failing_until: Option<Instant>,
@@ -190,9 +192,10 @@ impl Connections {
 
     /// Records the result of a link check.
     pub(crate) fn set_link_problem(&self, link: &Link, problem: Option<&LinkProblem>) {
-        let Dialer { target, address, .. } = &*link.dialer;
+        let Dialer { target, address, resolver, .. } = &*link.dialer;
         let mut errors = self.errors.lock();
         let errors = errors.entry(*target).or_default();
+        errors.dns = resolver.lasting_problem().map(|problem| format!("{address}: {problem}"));
         errors.drops_large_messages = matches!(problem, Some(LinkProblem::LargeMessages(_)));
         errors.link_check = problem.map(|problem| format!("{address}: {problem}"));
     }
@@ -253,6 +256,11 @@ impl Connections {
     pub(crate) fn link_problems(&self) -> BTreeMap<u64, String> {
         let errors = self.errors.lock();
         errors.iter().filter_map(|(id, errors)| Some((*id, errors.link_check.clone()?))).collect()
+    }
+
+    pub(crate) fn dns_problems(&self) -> BTreeMap<u64, String> {
+        let errors = self.errors.lock();
+        errors.iter().filter_map(|(id, errors)| Some((*id, errors.dns.clone()?))).collect()
     }
 
     /// Drops the errors and idle connections of nodes that are not members.

@@ -22,6 +22,10 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a connection waits for the first lookup. The lookup itself is not canceled.
 const FIRST_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long lookups must fail before that counts. Kubernetes caches the absence of a restarted pod's
+/// name for 30 seconds.
+const FAILURE_GRACE: Duration = Duration::from_secs(45);
+
 /// Resolves `host:port` to socket addresses.
 pub(crate) type Lookup =
     Box<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<String>>> + Send + Sync>;
@@ -37,6 +41,8 @@ struct State {
     /// The result of the last successful lookup.
     resolved: Vec<String>,
     lookup_error: Option<String>,
+    /// The start of the first lookup since the last successful one.
+    failing_since: Option<Instant>,
     lookup_started_at: Option<Instant>,
     is_looking_up: bool,
     /// The address that pings were last sent to.
@@ -84,7 +90,9 @@ impl Resolver {
             let is_due = !state.is_looking_up
                 && state.lookup_started_at.is_none_or(|at| at.elapsed() >= LOOKUP_INTERVAL);
             if is_due {
-                (state.is_looking_up, state.lookup_started_at) = (true, Some(Instant::now()));
+                state.is_looking_up = true;
+                state.lookup_started_at = Some(Instant::now());
+                state.failing_since.get_or_insert_with(Instant::now);
             }
             is_due
         });
@@ -100,6 +108,7 @@ impl Resolver {
                     Ok(addresses) if addresses.is_empty() => Some("no addresses found".to_owned()),
                     Ok(addresses) => {
                         state.resolved = addresses;
+                        state.failing_since = None;
                         None
                     }
                     Err(error) => Some(error.to_string()),
@@ -117,6 +126,15 @@ impl Resolver {
             Some(error) => Some(format!("DNS lookup failed: {error}")),
             None => is_slow.then(|| "DNS server is not responding".to_owned()),
         }
+    }
+
+    /// Like [`Self::problem`], but only once a new process would be unable to find the peer.
+    pub(crate) fn lasting_problem(&self) -> Option<String> {
+        let failing_since = self.state.borrow().failing_since?;
+        if failing_since.elapsed() < FAILURE_GRACE {
+            return None;
+        }
+        self.problem()
     }
 
     pub(crate) fn in_use(&self) -> Option<String> {
@@ -335,5 +353,22 @@ mod tests {
             assert_eq!(first, expected);
             resolver.set_in_use(first);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lasting_failure_is_reported_although_the_cache_works() {
+        let (resolver, dns) = resolver(&["a:1"]);
+        let after = async |time| {
+            tokio::time::sleep(time).await;
+            assert_eq!(resolver.addresses(false).await.unwrap(), ["a:1"]);
+            tokio::time::sleep(LOOKUP_INTERVAL).await;
+            resolver.lasting_problem()
+        };
+        assert_eq!(after(Duration::ZERO).await, None);
+        dns.lock().1.clear();
+        assert_eq!(after(FAILURE_GRACE).await, None);
+        assert!(after(FAILURE_GRACE).await.unwrap().contains("DNS lookup failed"));
+        dns.lock().1.push("a:1");
+        assert_eq!(after(Duration::ZERO).await, None);
     }
 }

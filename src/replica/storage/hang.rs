@@ -15,6 +15,8 @@ use crate::platform::{
 };
 use crate::storage::directory::is_dir;
 
+/// A file that only exists for a moment. The next start deletes it after a crash.
+pub(crate) const PROBE_FILE: &str = "disk-probe";
 pub(crate) const ROUND: Duration = Duration::from_millis(250);
 /// The node exits after its disk has been unresponsive for this long.
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
@@ -79,7 +81,7 @@ pub(crate) async fn probe(data_dir: &Path) -> Result<(), StartError> {
     if !is_dir(data_dir) {
         return Ok(());
     }
-    let path = data_dir.join("disk-probe");
+    let path = data_dir.join(PROBE_FILE);
     let mut probing = platform::spawn_blocking(move || {
         File::create(&path)?.sync_all()?;
         fs::remove_file(&path)

@@ -1,9 +1,10 @@
 //! Loads and reloads the node's TLS certificates and exports their metrics. They are loaded before
 //! the data directory is opened.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use llm_config_net::tls::{File, Files, NodeTls, Reloading, ServerTls, TlsError};
+use llm_config_net::tls::{Audience, File, Files, NodeTls, Reloading, ServerTls, TlsError};
 use llm_config_service::metrics::{CertificateSample, Metrics};
 use llm_config_service::settings::{CertificateFiles, Settings};
 
@@ -20,7 +21,11 @@ impl Certificates {
         let clients = settings.security.tls.as_ref().map(|tls| {
             let ca = tls.client_ca.clone();
             let ca = ca.map(|path| File { option: "--tls-client-ca", path });
-            ServerTls::for_clients(files(&tls.files, ["--tls-cert", "--tls-key"]), ca)
+            ServerTls::for_clients(
+                files(&tls.files, ["--tls-cert", "--tls-key"]),
+                ca,
+                audience(settings),
+            )
         });
         Ok(Self { clients: clients.transpose()?, nodes: None })
     }
@@ -68,6 +73,20 @@ fn watch<T: Send + Sync + 'static>(
         Some((CertificateSample { expires_at_s, ..CertificateSample::default() }, lifetime_s))
     });
     running.spawn(|closing| Arc::clone(tls).watch(closing.cancelled_owned()));
+}
+
+fn audience(settings: &Settings) -> Audience {
+    let host = |advertised: &Option<String>, bound: SocketAddr| {
+        let host = advertised.as_ref().and_then(|address| address.rsplit_once(':'));
+        host.map_or(bound.ip().to_string(), |(host, _)| host.trim_matches(['[', ']']).to_owned())
+    };
+    Audience {
+        ca: settings.security.tls_ca.clone().map(|path| File { option: "--tls-ca", path }),
+        hosts: vec![
+            host(&settings.advertise_http, settings.http_addr),
+            host(&settings.advertise_grpc, settings.grpc_addr),
+        ],
+    }
 }
 
 fn files(files: &CertificateFiles, [certificate, key]: [&'static str; 2]) -> Files {

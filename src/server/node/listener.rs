@@ -471,7 +471,8 @@ mod tests {
             certificate: file("--tls-cert", paths.certificate),
             key: file("--tls-key", paths.key),
         };
-        ServerTls::for_clients(files, Some(file("--tls-client-ca", ca))).unwrap()
+        ServerTls::for_clients(files, Some(file("--tls-client-ca", ca)), Default::default())
+            .unwrap()
     }
 
     async fn connect(

@@ -5,9 +5,9 @@ mod activity;
 mod auto_join;
 mod certificates;
 mod discovery;
-mod guards;
 mod health_log;
 mod http_or_grpc;
+mod inputs;
 mod joining;
 mod listener;
 mod placeholder;
@@ -24,13 +24,12 @@ use llm_config_api::{grpc, health, http};
 use llm_config_domain::{PerEnvironment, audit, environments, query};
 use llm_config_net::tls::TlsError;
 use llm_config_replica::{Advertise, Config, Replica, StartError, Tuning};
-use llm_config_service::auth::access::Bootstrap;
 use llm_config_service::backups::BackupLimits;
 use llm_config_service::metrics::{HealthSample, Metrics, NodeSample, Waiting};
 use llm_config_service::settings::Settings;
 use llm_config_service::util::ticks::next_round;
 use llm_config_service::watch::WatchLimits;
-use llm_config_service::{Guards, Notifier, Service, ServiceLimits, Shared, Webhook};
+use llm_config_service::{Guards, Notifier, Service, ServiceLimits, Shared};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -40,9 +39,11 @@ use crate::kubernetes::tasks as kubernetes;
 use certificates::Certificates;
 use health_log::HealthLog;
 use http_or_grpc::HttpOrGrpc;
+use inputs::Inputs;
 use listener::Listener;
 
 pub(crate) use auto_join::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE, RestoredBackup};
+pub use inputs::rehearse_start;
 pub use sockets::Sockets;
 
 pub const CLIENT_CONNECTIONS_MAX: usize = 8_192;
@@ -152,27 +153,18 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let running = Running::default();
         let cancel_on_error = running.closing.clone().drop_guard();
-        guards::warn_if_plaintext(settings);
-        let guards = guards::guards(settings, &metrics, &running)?;
-        let webhook = settings.security.webhook.as_ref().map(Webhook::new);
-        let notifier =
-            webhook.transpose().map_err(StartError::Usage)?.map(|webhook| {
-                match &settings.security.webhook_events {
-                    Some(events) => Notifier::with_events(webhook, events),
-                    None => Notifier::new(webhook),
-                }
-            });
-        let bootstrap = if settings.auth {
-            let token_file = settings.security.bootstrap_token_file.clone();
-            Some(Bootstrap::new(token_file, &settings.data_dir)?)
-        } else {
-            None
-        };
+        inputs::warn_if_plaintext(settings);
+        let inputs = Inputs::load(settings, advertise(settings, addresses), Arc::clone(&metrics))?;
+        let guards = inputs.guards(settings, &metrics, &running);
+        let Inputs { webhook, bootstrap, mut joiner, .. } = inputs;
+        let notifier = webhook.map(|webhook| match &settings.security.webhook_events {
+            Some(events) => Notifier::with_events(webhook, events),
+            None => Notifier::new(webhook),
+        });
         let statefulset = settings.membership.kubernetes_statefulset.as_ref();
         if let Some((name, file)) = statefulset.zip(settings.membership.join_token_file.clone()) {
             running.spawn(|closing| kubernetes::provide_join_token(name.clone(), file, closing));
         }
-        let mut joiner = auto_join::Joiner::new(settings, advertise(settings, addresses))?;
         let settings = &match &mut joiner {
             Some(joiner) => auto_join::enroll(joiner, settings, &sockets).await?,
             None => settings.clone(),

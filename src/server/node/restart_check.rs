@@ -1,20 +1,18 @@
-//! Periodically loads the files that the next start needs, with the code that the start uses.
+//! Periodically rehearses the next start, with the start's own code and the files on disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use llm_config_net::tls::outgoing;
-use llm_config_service::auth::jwt::JwtVerifier;
+use llm_config_service::Service;
 use llm_config_service::settings::Settings;
 use llm_config_service::util::ticks::next_round;
-use llm_config_service::{Service, Webhook};
 
-use super::Running;
 use super::certificates::Certificates;
+use super::{Running, rehearse_start};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts the checks. The service itself monitors the master key file and the peer connections.
+/// Starts the checks. The service itself monitors the peer connections and their DNS names.
 pub(super) fn start(
     settings: &Settings,
     certificates: &Certificates,
@@ -23,24 +21,16 @@ pub(super) fn start(
 ) {
     let replica = service.replica().clone();
     watch("data", service, running, move || replica.check_files().err());
+    // A start also loads a certificate that was rejected as a replacement, but it wouldn't work.
     if let Some(tls) = certificates.clients.clone() {
         watch("client certificate", service, running, move || tls.problem());
     }
     if let Some(tls) = certificates.nodes.clone() {
         watch("peer certificate", service, running, move || tls.problem());
     }
-    if let Some(webhook) = settings.security.webhook.clone() {
-        watch("webhook", service, running, move || Webhook::new(&webhook).err());
-    }
-    if settings.automatic_join().is_some()
-        && let Some(ca) = settings.security.tls_ca.clone()
-    {
-        let check = move || outgoing("--tls-ca", &ca).err().map(|error| error.to_string());
-        watch("join", service, running, check);
-    }
-    let security = settings.security.clone();
-    let check = move || JwtVerifier::check_settings(&security).err().map(|error| error.to_string());
-    watch("issuers", service, running, check);
+    let settings = settings.clone();
+    let check = move || rehearse_start(&settings).err().map(|error| error.to_string());
+    watch("start", service, running, check);
 }
 
 /// Reports the problem that `check` returns until the node stops. `check` may block.

@@ -3,6 +3,8 @@
 //! A running node works from open files, open connections and keys in memory. Without this check,
 //! an operator would find out about a deleted file or a new firewall rule from the next restart.
 
+use std::collections::BTreeSet;
+
 use crate::Service;
 
 impl Service {
@@ -17,7 +19,11 @@ impl Service {
             self.inner.restart_problems.lock().values().flatten().cloned().collect();
         problems.extend(self.inner.guards.keys.masters().and_then(|masters| masters.problem()));
         let links = self.replica().link_problems();
-        problems.extend(links.iter().map(|(id, problem)| format!("node {id} at {problem}")));
+        let peers = links.into_iter().chain(self.replica().dns_problems());
+        problems.extend(peers.map(|(id, problem)| format!("node {id} at {problem}")));
+        // A reload and the rehearsal report the same unreadable file.
+        let mut seen = BTreeSet::new();
+        problems.retain(|problem| seen.insert(problem.clone()));
         problems
     }
 }

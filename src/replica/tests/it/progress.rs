@@ -304,6 +304,9 @@ async fn only_voter_acknowledges_nothing_while_its_files_are_gone() {
         eventually("the files are back", || node.data_loss().is_none()).await;
         write(node, "third", 1).await;
     }
+    // Permissions don't stop root, but a directory in the file's place does.
+    std::fs::create_dir(cluster.dir(1).join("disk-probe")).unwrap();
+    assert_contains(&node.check_files().unwrap_err(), "cannot create a file");
     let follow = |dir: &std::path::Path, pointer| {
         dir.join(std::fs::read_to_string(dir.join(pointer)).unwrap().lines().next().unwrap())
     };
