@@ -101,8 +101,16 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let started = async || Ok(nodes.client.cluster_id(first).await);
     let cluster_id = poll(command.timeout, started).await?;
     let restored = serde_json::from_slice(&response).map_or(String::new(), |backup| {
-        let RestoredBackup { revision, record_format, dropped_target } = backup;
-        let warnings = restore_warnings(record_format, dropped_target);
+        let RestoredBackup { revision, record_format, dropped_target, missing_master_keys } =
+            backup;
+        let mut warnings = restore_warnings(record_format, dropped_target);
+        if !missing_master_keys.is_empty() {
+            warnings += &format!(
+                "warning: the backup's secrets need master key {}, which {first} doesn't have; add \
+                 it to --master-key-file on every node, below the current key\n",
+                missing_master_keys.join(", ")
+            );
+        }
         format!("restored the backup of revision {revision}\n{warnings}")
     });
     Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{restored}"))

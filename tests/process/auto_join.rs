@@ -199,6 +199,29 @@ fn restores_backup_into_waiting_nodes() {
 }
 
 #[test]
+fn restore_names_a_missing_master_key() {
+    let mut cluster = waiting_nodes(1);
+    let key = file(&cluster, "master-key");
+    let backup = file(&cluster, "backup");
+    llm_config_tests::write_master_key(&key, 1);
+    cluster.nodes[0].extra_args.push(format!("--master-key-file={}", key.display()));
+    cluster.nodes[0].start();
+    succeed(&mut bootstrap(&cluster.nodes));
+    cluster.nodes[0].wait_ready();
+    succeed(cluster.cli().args(["set", "test", "key", "--string", "sk-1", "--secret"]));
+    succeed(cluster.cli().args(["backup", "create"]).arg(&backup));
+
+    for (seed, is_missing) in [(1, false), (2, true)] {
+        wipe(&mut cluster.nodes[0]);
+        fs::remove_file(&key).unwrap();
+        llm_config_tests::write_master_key(&key, seed);
+        cluster.nodes[0].start();
+        let output = succeed(bootstrap(&cluster.nodes).arg("--from").arg(&backup));
+        assert_eq!(output.contains("secrets need master key"), is_missing, "{output}");
+    }
+}
+
+#[test]
 fn scales_down_to_one_node_and_up_again() {
     let mut cluster = started(3);
     wait_for_voters(&cluster.nodes[0], &[1, 2, 3]);

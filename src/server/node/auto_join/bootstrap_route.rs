@@ -20,6 +20,7 @@ use llm_config_domain::UpdateMembership;
 use llm_config_replica::{Disk, Enrollment, Restored, StartError};
 use llm_config_service::auth::access::{presents_token, read_token_file};
 use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::secrets::MasterKeys;
 use llm_config_service::settings::Settings;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
@@ -60,6 +61,9 @@ pub(crate) struct RestoredBackup {
     pub(crate) record_format: u8,
     /// The old cluster's target size, unless the new cluster has its own.
     pub(crate) dropped_target: Option<u32>,
+    /// The keys that the backup's secrets need, and that the node doesn't have. Unset before 0.6.
+    #[serde(default)]
+    pub(crate) missing_master_keys: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -130,6 +134,15 @@ impl Bootstrapper {
         Err(ServiceError::MembershipConflict { reason })
     }
 
+    fn missing_master_keys(&self, mut required: Vec<String>) -> Vec<String> {
+        let file = self.settings.security.master_key_file.as_deref();
+        let keys = file.and_then(|file| block_in_place(|| MasterKeys::load(file)).ok());
+        let present: Vec<_> =
+            keys.iter().flat_map(MasterKeys::ids).map(|id| id.to_string()).collect();
+        required.retain(|id| !present.contains(id));
+        required
+    }
+
     async fn check_no_cluster(&self, is_predecessor: impl Fn(&str) -> bool) -> Result<()> {
         let mut survey = Survey::run(&self.client, &self.settings.join).await;
         if survey.reports.iter().any(|report| report.has_leader && is_predecessor(&report.id)) {
@@ -175,9 +188,15 @@ impl Bootstrapper {
                 .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
             self.check_no_cluster(|id| id == source).await?;
             block_in_place(|| enrollment.restore(root, &upload.0)).map(
-                |Restored { revision, record_format, dropped_target, .. }| {
+                |Restored { revision, record_format, dropped_target, source, .. }| {
                     let dropped_target = if plan.voters.is_some() { None } else { dropped_target };
-                    Some(RestoredBackup { revision, record_format, dropped_target })
+                    let missing_master_keys = self.missing_master_keys(source.manifest.master_keys);
+                    Some(RestoredBackup {
+                        revision,
+                        record_format,
+                        dropped_target,
+                        missing_master_keys,
+                    })
                 },
             )
         } else {
