@@ -709,11 +709,13 @@ impl Client {
                     }
                     // An overloaded leader is still the leader.
                     load if load.is_overload() => nodes.mark_healthy(&node.address),
-                    Failure::Retryable { .. } => {
+                    Failure::Retryable { code, .. } => {
                         nodes.mark_not_leader(&node.address);
                         nodes.reconnect(&node.address);
                         // The node has probably lost its quorum and would stall later calls too.
-                        if now.elapsed() > idle_timeout / 2 {
+                        let has_stalled = now.elapsed() > idle_timeout / 2;
+                        // A node can stay unready for days, for example with a full disk.
+                        if has_stalled || code == "NOT_READY" {
                             nodes.mark_unresponsive(&node.address);
                         }
                     }

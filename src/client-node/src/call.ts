@@ -169,7 +169,9 @@ async function attempt<T>(
         failure.kind === "unreachable" || (failure.kind === "lost" && !response.headers["x-config-node"]);
       // A node that has lost quorum would stall later calls too.
       const hasStalled = failure.kind !== "final" && now() - sentAt > timeoutMs / 2;
-      if (isNotServer || hasStalled) core.nodes.markUnresponsive(node);
+      // A node can stay unready for days, for example with a full disk.
+      const isUnready = failure.kind === "retryable" && failure.code === "NOT_READY";
+      if (isNotServer || hasStalled || isUnready) core.nodes.markUnresponsive(node);
       else core.recordResponse(node, response.headers);
       return failure;
     }

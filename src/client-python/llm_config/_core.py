@@ -558,7 +558,9 @@ def _attempt(
     is_foreign_server = isinstance(failure, Lost) and "x-config-node" not in reply.headers
     # Avoid a stalled node. It may have lost quorum, and would stall later calls too.
     has_stalled = not isinstance(failure, Final) and time.monotonic() - sent_at > timeout / 2
-    if isinstance(failure, Unreachable) or is_foreign_server or has_stalled:
+    # A node can stay unready for days, for example with a full disk.
+    is_unready = isinstance(failure, Retryable) and failure.code == "NOT_READY"
+    if isinstance(failure, Unreachable) or is_foreign_server or has_stalled or is_unready:
         core.silent(node)
     else:
         core.responded(node, reply)
