@@ -99,7 +99,7 @@ groups:
           llm_config_raft_behind_seconds{job="llm-config-manager"} > 0
           unless on (job, cluster, instance)
           (
-            llm_config_storage_full{job="llm-config-manager", cause="disk"} == 1
+            llm_config_storage_full{job="llm-config-manager", cause=~"disk|quota"} == 1
             or
             max_over_time(llm_config_raft_has_leader{job="llm-config-manager"}[1m]) == 0
           )
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Clock skew detected on {{ $labels.instance }}."
-          description: "The node's clock differs from the cluster's clock by {{ $value | humanizeDuration }}. Impact: the node will not act as leader if a majority of the clocks agree, and it uses the wrong time for its logs and for certificate validation. Check time synchronization on the host."
+          description: "The node's clock differs from the cluster's clock by {{ $value | humanizeDuration }}. Impact: the node uses the wrong time for its logs, certificate validation and S3 uploads. Check time synchronization on the host."
           runbook_url: docs/operations/runbooks/alerts.md#clockwrong
       - alert: SnapshotFailing
         expr: |

@@ -5,6 +5,18 @@ groups:
   - name: llm_config_recording_rules
     interval: 30s
     rules:
+      # A node that has been unready while another one stayed ready. Clients retry its rejections on
+      # that node, and it has its own alert, so the cluster's error rates leave those rejections out.
+      - record: instance:llm_config_bypassed:5m
+        expr: |
+          (
+            min_over_time(llm_config_ready{job="llm-config-manager"}[5m]) == 0
+            or
+            max_over_time(llm_config_waiting{job="llm-config-manager"}[5m]) == 1
+          )
+          and on (job, cluster)
+          min_over_time(llm_config_ready{job="llm-config-manager"}[5m]) == 1
+
       # The second clause yields 0 when every response is a 5xx. The ratio is absent without
       # traffic. Health probes are excluded here and below, because an unready node intentionally
       # returns 503.
@@ -16,7 +28,12 @@ groups:
             0 * sum by (job, cluster) (rate(http_requests_total{job="llm-config-manager"}[5m]))
           )
           /
-          (sum by (job, cluster) (rate(http_requests_total{job="llm-config-manager"}[5m])) > 0)
+          (
+            sum by (job, cluster) (
+              rate(http_requests_total{job="llm-config-manager"}[5m])
+              unless (http_requests_total{job="llm-config-manager", status="503"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
+            ) > 0
+          )
 
       # Fraction of entry lookups and resolves served from memory.
       - record: job:cache_hit_rate:5m
@@ -38,7 +55,11 @@ groups:
           job:cache_hits:rate5m{job="llm-config-manager"}
           + sum by (job, cluster) (rate(cache_misses_total{job="llm-config-manager", tier="l1"}[5m]))
       - record: job:config_errors:rate5m
-        expr: sum by (job, cluster) (rate(config_errors_total{job="llm-config-manager"}[5m]))
+        expr: |
+          sum by (job, cluster) (
+            rate(config_errors_total{job="llm-config-manager"}[5m])
+            unless (config_errors_total{job="llm-config-manager", code="NOT_READY"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
+          )
       - record: job:config_operations:rate5m
         expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager"}[5m]))
       # Error rate across all operations. Reads dominate it, so alerts use the per-group rates
@@ -52,7 +73,10 @@ groups:
       - record: job:grpc_success_rate:5m
         expr: |
           1 - (
-            sum by (job, cluster) (rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*", code!~"ABORTED|ALREADY_EXISTS|CANCELLED|FAILED_PRECONDITION|INVALID_ARGUMENT|NOT_FOUND|OK|OUT_OF_RANGE|PERMISSION_DENIED|RESOURCE_EXHAUSTED|UNAUTHENTICATED|UNIMPLEMENTED"}[5m]))
+            sum by (job, cluster) (
+              rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*", code!~"ABORTED|ALREADY_EXISTS|CANCELLED|FAILED_PRECONDITION|INVALID_ARGUMENT|NOT_FOUND|OK|OUT_OF_RANGE|PERMISSION_DENIED|RESOURCE_EXHAUSTED|UNAUTHENTICATED|UNIMPLEMENTED"}[5m])
+              unless (grpc_requests_total{job="llm-config-manager", code="UNAVAILABLE"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
+            )
             or
             0 * sum by (job, cluster) (rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*"}[5m]))
           )
@@ -60,9 +84,17 @@ groups:
           (sum by (job, cluster) (rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*"}[5m])) > 0)
       # Short windows, used to check that errors are still occurring.
       - record: job:http_errors:rate2m
-        expr: sum by (job, cluster) (rate(http_requests_total{job="llm-config-manager", status=~"5.."}[2m]))
+        expr: |
+          sum by (job, cluster) (
+            rate(http_requests_total{job="llm-config-manager", status=~"5.."}[2m])
+            unless (http_requests_total{job="llm-config-manager", status="503"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
+          )
       - record: job:grpc_errors:rate2m
-        expr: sum by (job, cluster) (rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*", code!~"ABORTED|ALREADY_EXISTS|CANCELLED|FAILED_PRECONDITION|INVALID_ARGUMENT|NOT_FOUND|OK|OUT_OF_RANGE|PERMISSION_DENIED|RESOURCE_EXHAUSTED|UNAUTHENTICATED|UNIMPLEMENTED"}[2m]))
+        expr: |
+          sum by (job, cluster) (
+            rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*", code!~"ABORTED|ALREADY_EXISTS|CANCELLED|FAILED_PRECONDITION|INVALID_ARGUMENT|NOT_FOUND|OK|OUT_OF_RANGE|PERMISSION_DENIED|RESOURCE_EXHAUSTED|UNAUTHENTICATED|UNIMPLEMENTED"}[2m])
+            unless (grpc_requests_total{job="llm-config-manager", code="UNAVAILABLE"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
+          )
 
   # Error rates per operation group, so that failing writes are not masked by the much larger volume
   # of reads. Operations on secrets belong to two groups.
@@ -70,7 +102,11 @@ groups:
     interval: 15s
     rules:
       - record: job_operation:config_errors:rate2m
-        expr: sum by (job, cluster, operation) (rate(config_errors_total{job="llm-config-manager"}[2m]))
+        expr: |
+          sum by (job, cluster, operation) (
+            rate(config_errors_total{job="llm-config-manager"}[2m])
+            unless (config_errors_total{job="llm-config-manager", code="NOT_READY"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
+          )
       - record: job_group:config_errors:rate2m
         expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"decide|delete|plan_apply|propose|rollback|schema_delete|schema_put|set|txn"})
         labels: {group: writes}

@@ -121,6 +121,8 @@ groups:
       # The delay allows for a rotation that replaces files one at a time. MasterKeyMissing and
       # CertificateExpiring already cover their causes. An expired node certificate also breaks the
       # other nodes' new connections.
+      # The second part covers a low failure tolerance whose cause has no alert of its own, such as a
+      # flapping voter.
       - alert: RestartUnsafe
         expr: |
           llm_config_restart_problems{job="llm-config-manager"} > 0
@@ -130,9 +132,22 @@ groups:
           tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} < time()
           unless on (job, cluster)
           tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", certificate="node"} < time()
+          or
+          max by (job, cluster) (
+            llm_config_raft_failure_tolerance{job="llm-config-manager"}
+            < floor((llm_config_raft_voters{job="llm-config-manager"} - 1) / 2)
+            and llm_config_raft_is_leader{job="llm-config-manager"} == 1
+          )
+          unless on (job, cluster)
+          (
+            ALERTS{alertname=~"DiskNotAnswering|NodeDown|NodeStatesDiffer|NodeWaiting|QuorumLost|ServiceDown|StorageFailure", alertstate="firing"}
+            or llm_config_restart_problems{job="llm-config-manager"} > 0
+            or llm_config_raft_behind_seconds{job="llm-config-manager"} > 60
+            or max_over_time(llm_config_raft_has_leader{job="llm-config-manager"}[1m]) == 0
+          )
         for: 5m
         labels: {severity: warning, component: availability, product: llm-config-manager}
         annotations:
-          summary: "{{ $labels.instance }} in cluster {{ $labels.cluster }} would not survive a restart."
-          description: "A file that the node needs at startup is missing or invalid, or new connections to a peer fail. Impact: none yet, but a restart or leader change could cause an outage. Run `llm-config status` for the reasons, and don't restart any node."
+          summary: "{{ if $labels.instance }}{{ $labels.instance }} in cluster {{ $labels.cluster }} would not survive a restart{{ else }}Cluster {{ $labels.cluster }} tolerates fewer failures than its voters should allow{{ end }}."
+          description: "A file that the node needs at startup is missing or invalid, new connections to a peer fail, or a voter keeps failing. Impact: none yet, but a restart or leader change could cause an outage. Run `llm-config status` for the reasons, and don't restart any node."
           runbook_url: docs/operations/runbooks/alerts.md#restartunsafe

@@ -31,7 +31,9 @@ groups:
         expr: |
           sum by (job, cluster) (
             rate(http_requests_total{job="llm-config-manager", status=~"5.."}[5m])
+              unless (http_requests_total{job="llm-config-manager", status="503"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
             or rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*", code!~"ABORTED|ALREADY_EXISTS|CANCELLED|FAILED_PRECONDITION|INVALID_ARGUMENT|NOT_FOUND|OK|OUT_OF_RANGE|PERMISSION_DENIED|RESOURCE_EXHAUSTED|UNAUTHENTICATED|UNIMPLEMENTED"}[5m])
+              unless (grpc_requests_total{job="llm-config-manager", code="UNAVAILABLE"} and on (job, cluster, instance) instance:llm_config_bypassed:5m{job="llm-config-manager"})
             or 0 * rate(http_requests_total{job="llm-config-manager"}[5m])
             or 0 * rate(grpc_requests_total{job="llm-config-manager", method!~"/grpc.health.*"}[5m])
           )
