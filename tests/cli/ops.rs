@@ -157,6 +157,9 @@ fn daily_check_reports_off_site_lag() {
         // Without a frequent job, the limit is 26 hours.
         (1.0, [600.0, 600.0], 0.0, "ok"),
         (1.0, [94_000.0, 94_000.0], 0.0, "attention"),
+        // After 50 hours, the check fails, but only if off-site backups are configured.
+        (1.0, [190_000.0, 190_000.0], recently, "failed"),
+        (1.0, [190_000.0, 190_000.0], 0.0, "attention"),
         // An upgrade from 0.3.0 is pending.
         (1.0, [-1.0, -1.0], recently, "attention"),
         (1.0, [-1.0, -1.0], 0.0, "not_checked"),
@@ -165,9 +168,12 @@ fn daily_check_reports_off_site_lag() {
             ("llm_config_raft_is_leader", vec![(FIRST, first_is_leader), (SECOND, 0.0)]),
             ("backup_off_site_lag", vec![(FIRST, lags[0]), (SECOND, lags[1])]),
             ("backup_off_site_attempt", vec![(FIRST, last_attempt)]),
+            ("backup_off_site_failing", vec![(FIRST, 0.0)]),
+            ("backup_off_site_needs_consent", vec![(FIRST, 0.0)]),
             ("backup_last_taken", vec![(FIRST, now() - 600.0)]),
         ]);
-        Report::of(&cli, &line, 0).row("off-site backup", "", expected);
+        let exit_code = (expected == "failed").into();
+        Report::of(&cli, &line, exit_code).row("off-site backup", "", expected);
     }
 }
 

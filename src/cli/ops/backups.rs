@@ -62,7 +62,12 @@ async fn check_off_site(source: &Source, now: u64) -> anyhow::Result<Check> {
         return Ok(Check::new(OFF_SITE, "", Outcome::Ok, "no changes are waiting for upload"));
     }
     let limit = lag_limit_seconds(is_frequent);
-    let result = if lag > limit as f64 { Outcome::Attention } else { Outcome::Ok };
+    let mut result = if lag > limit as f64 { Outcome::Attention } else { Outcome::Ok };
+    // The lag also grows in a cluster that was never meant to have off-site backups.
+    let is_overdue = age(lag).0 == Outcome::Failed;
+    if is_overdue && (is_frequent || has_blocked_uploads(source).await?) {
+        result = Outcome::Failed;
+    }
     let age = if lag < 7_200.0 {
         format!("{:.0}m", lag / 60.0)
     } else {
@@ -80,6 +85,13 @@ async fn off_site_lag(source: &Source) -> anyhow::Result<Option<f64>> {
     let on_any_node = highest(&lags);
     lags.retain(|lag| roles.iter().any(|role| role.instance == lag.instance && role.value > 0.0));
     Ok(highest(&lags).or(on_any_node))
+}
+
+/// Returns whether a node has an off-site location that it can't upload to.
+async fn has_blocked_uploads(source: &Source) -> anyhow::Result<bool> {
+    let mut readings = source.readings("backup_off_site_failing").await?;
+    readings.extend(source.readings("backup_off_site_needs_consent").await?);
+    Ok(highest(&readings) > Some(0.0))
 }
 
 /// Returns whether the leader's uploads or `backup create --if-changed` ran in the last week.
