@@ -2,6 +2,7 @@
 
 mod faults;
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -105,7 +106,11 @@ impl Pair<'_> {
         let first_term = term(&lab);
         self.wait(DETECTION, || false)?;
         self.operate(&mut lab, &fault)?;
-        self.wait(Duration::from_secs(self.options.time), || false)?;
+        let has_overcounted = Cell::new(false);
+        self.wait(Duration::from_secs(self.options.time), || {
+            has_overcounted.set(has_overcounted.get() || counts_faulty_voter(&lab, &fault));
+            false
+        })?;
         let observed = observer.finish(&lab.settings().out)?;
 
         let elections = term(&lab).saturating_sub(first_term);
@@ -117,6 +122,10 @@ impl Pair<'_> {
                 violations.push(format!("no write completed for {outage_ms} ms"));
             }
             violations.extend(check_votes(&lab, &fault));
+            // An upgrade restarts the faulty node too, and its fault takes a moment to show again.
+            if has_overcounted.get() && self.operation != Operation::Upgrade {
+                violations.push("the failure tolerance counted the faulty voter".to_owned());
+            }
         }
         let voters = voters(&lab);
         violations.extend(lasting::check_tolerance(
@@ -218,6 +227,13 @@ fn voters(lab: &Lab) -> Vec<u8> {
     let Some((_, view)) = lab.leader_view() else { return Vec::new() };
     let votes = |node: &&lab::Node| view.member(node.id).is_some_and(control::Member::votes);
     lab.nodes.iter().filter(votes).map(|node| node.slot).collect()
+}
+
+fn counts_faulty_voter(lab: &Lab, fault: &Fault) -> bool {
+    let Some((_, view)) = lab.leader_view() else { return false };
+    let mut faulty = lab.nodes.iter().filter(|node| fault.slots.contains(&node.slot));
+    let all_vote = faulty.all(|node| view.member(node.id).is_some_and(control::Member::votes));
+    all_vote && view.failure_tolerance > 0
 }
 
 fn tolerates_a_failure(lab: &Lab) -> bool {
