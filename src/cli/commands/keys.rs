@@ -59,7 +59,7 @@ async fn rotate(session: &Session, args: RotateKeys) -> anyhow::Result<()> {
         ),
         RotationTarget::Master => (
             v1::RotationTarget::Master,
-            "once `keys list` no longer shows the old master key, remove it from the nodes; keep a copy to restore older backups",
+            "leave the old master key in the key file until the backups that need it have expired",
         ),
     };
     let request = v1::RotateKeysRequest {
