@@ -130,7 +130,7 @@ pub fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5]
     };
     [
         ("raft", with_connection_errors(raft, &replica.connection_errors())),
-        ("storage", storage(replica, &space)),
+        ("storage", storage(replica, status.role, &space)),
         ("cache", cache(service)),
         ("disk", if replica.is_paused() { paused(&space) } else { disk(&space) }),
         ("secrets", secrets(service)),
@@ -300,7 +300,7 @@ fn no_leader_hint(status: &Status) -> String {
     )
 }
 
-fn storage(replica: &Replica, space: &SpaceStats) -> Health {
+fn storage(replica: &Replica, role: Role, space: &SpaceStats) -> Health {
     if let Some(error) = replica.failure().now_or_never() {
         return Health::Unhealthy(error.to_string());
     }
@@ -314,6 +314,9 @@ fn storage(replica: &Replica, space: &SpaceStats) -> Health {
     match query::meta(&replica.view()) {
         // The disk check explains a paused node, which doesn't block writes.
         Ok(_) if replica.is_paused() => divergence(replica),
+        Ok(_) if role == Role::Learner && space.quota_full => {
+            divergence(replica).max(learner_quota(space))
+        }
         Ok(_) => divergence(replica).max(quota(space)),
         Err(error) => Health::Unhealthy(error.to_string()),
     }
@@ -354,6 +357,15 @@ fn quota(space: &SpaceStats) -> Health {
         None if space.quota_near => Health::LowSpace(format!("approaching storage quota: {usage}")),
         None => Health::Healthy,
     }
+}
+
+/// A learner continues past its quota, and doesn't block writes.
+fn learner_quota(space: &SpaceStats) -> Health {
+    Health::LowSpace(format!(
+        "storage quota exceeded: {} of {} bytes used; raise --storage-quota, so that this node can \
+         take a vote",
+        space.used_bytes, space.quota_bytes
+    ))
 }
 
 /// Checks cache lag. A lagging cache is bypassed, so reads are slower but still correct. Brief lag

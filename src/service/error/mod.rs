@@ -121,7 +121,8 @@ pub enum ServiceError {
     MembershipUnknown { reason: String },
     #[error(
         "storage is full: {reason}; reads and deletes still work, but you must free up space before writing: \
-         delete entries, add storage, or lower `llm-config audit retention --max-bytes`"
+         start any stopped voter, add storage or raise --storage-quota, delete entries, or lower \
+         `llm-config audit retention --max-bytes`"
     )]
     StorageFull { reason: String },
     /// The caller could not be authenticated. `reason` never contains credentials.
