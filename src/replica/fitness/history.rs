@@ -65,8 +65,9 @@ impl History {
         Self { link_timeout, members: BTreeMap::new(), links: BTreeMap::new() }
     }
 
-    /// Records that `members` has been true for another `elapsed`.
-    pub fn tick(&mut self, members: &Members, elapsed: Duration) {
+    /// Records that `members` has been true for another `elapsed`. Returns the running members that
+    /// have just failed, with their verdicts.
+    pub fn tick(&mut self, members: &Members, elapsed: Duration) -> Vec<(u64, Verdict)> {
         // A node that reaches no majority may be the one that is cut off. Something has failed, but
         // that time must not count toward another member's swap or eviction.
         let voters = || members.values().filter(|member| member.seat.votes());
@@ -78,11 +79,17 @@ impl History {
 
         self.members.retain(|id, _| members.contains_key(id));
         let recovery_time = self.link_timeout * RECOVERY_TIMEOUTS;
+        let mut new_failures = Vec::new();
         for (id, verdict) in judge(members, self) {
             let record = self.members.entry(id).or_default();
             record.update_phase(&members[&id], verdict);
+            let was_working = record.phase == Phase::Running && record.failures.is_none();
             record.update_timers(verdict, elapsed, recovery_time);
+            if was_working && record.failures.is_some() {
+                new_failures.push((id, verdict));
+            }
         }
+        new_failures
     }
 
     /// Returns each member's verdict and timers.

@@ -33,7 +33,9 @@ impl Cluster {
     }
 
     fn after(&mut self, seconds: u64) -> Vec<Verdict> {
-        (0..seconds).for_each(|_| self.history.tick(&self.members, SECOND));
+        for _ in 0..seconds {
+            self.history.tick(&self.members, SECOND);
+        }
         judge(&self.members, &self.history).into_values().collect()
     }
 
@@ -46,7 +48,9 @@ impl Cluster {
 fn failure_lasts_until_the_member_has_worked_for_a_while() {
     let mut cluster = Cluster::new();
     cluster.node(3).responds = false;
-    assert_eq!(cluster.after(4)[2], Down);
+    assert_eq!(cluster.history.tick(&cluster.members, SECOND), [(3, Down)]);
+    assert_eq!(cluster.history.tick(&cluster.members, SECOND), []);
+    assert_eq!(cluster.after(2)[2], Down);
     cluster.node(3).responds = true;
     assert_eq!(cluster.after(14)[2], Recovering);
     assert_eq!(cluster.failed_for(3), 4, "one short outage doesn't reach the swap delay");

@@ -105,8 +105,11 @@ pub(crate) async fn watch(node: &Node) {
         tracker.allowances.set(if is_congested { timeout } else { Duration::ZERO }, disk_allowance);
         tracker.publish(timers.tick(observe(node), timeout + disk_allowance));
         let members = fitness::evidence(node);
-        node.local.history.lock().tick(&members, tick);
+        let new_failures = node.local.history.lock().tick(&members, tick);
         if node.leads() {
+            for (id, verdict) in new_failures {
+                tracing::warn!(node = id, ?verdict, "a member has failed");
+            }
             full_disk::publish(node, &members);
         }
     }
