@@ -34,14 +34,6 @@ POLL_INTERVAL_MIN = 0.001
 POLL_INTERVAL_MAX = 0.05
 #: How long a child of Gunicorn waits to be patched. Only workers are patched.
 PATCH_TIMEOUT = 2.0
-#: Modules that the background thread would otherwise import on first use.
-LAZY_IMPORTS = (
-    "anyio._backends._asyncio",
-    "encodings.idna",
-    "gevent.selectors",
-    "httpcore",
-    "sniffio",
-)
 #: The loggers that the background thread writes to.
 LOGGERS = ("llm_config", "httpx", "httpcore.connection", "httpcore.http11")
 
@@ -127,7 +119,8 @@ class Thread:
         self._finished = False
 
     def start(self) -> None:
-        _preload_modules()
+        # Like the modules in `_imports`, it must be loaded before the thread needs it.
+        importlib.import_module("gevent.selectors")
         for name in LOGGERS:
             filters = logging.getLogger(name).filters
             # This filter must be the first, or the others would see each record twice.
@@ -228,15 +221,6 @@ def _forward_record(record: logging.LogRecord) -> bool:
         thread.hand_over(partial(context.run, logging.getLogger(record.name).handle, record))
         return False
     return True
-
-
-def _preload_modules() -> None:
-    """Imports modules early. Under gevent, two OS threads that import the same module can hang."""
-    for name in LAZY_IMPORTS:
-        with contextlib.suppress(ImportError):
-            importlib.import_module(name)
-    # If sniffio isn't installed, httpcore searches for it on every request. None caches the failure.
-    sys.modules.setdefault("sniffio", None)  # type: ignore[arg-type]
 
 
 def pause_after_fork(seconds: float) -> None:

@@ -20,6 +20,7 @@ import anyio
 
 from . import _gevent
 from ._follow import Updater
+from ._imports import preload_modules
 from ._local import PerProcess, new_condition, spawn
 from ._report import FLUSH_TIMEOUT
 from ._snapshot import T
@@ -209,6 +210,7 @@ class ThreadRunner(Status[Client, T]):
         self, updater: Updater[Any], startup: _Startup | None = None, pause: float = 0.0
     ) -> None:
         self._process = os.getpid()
+        preload_modules()
         follow = partial(_follow, updater, startup, pause)
         if _gevent.is_active():
             self._thread = _gevent.Thread(follow)

@@ -39,6 +39,10 @@ def test_gevent(deployment: Deployment, scenario: str) -> None:
     assert "Traceback" not in deployment.run(*WITH_GEVENT, scenario)
 
 
+def test_plain_threads_import_nothing(deployment: Deployment) -> None:
+    assert "Traceback" not in deployment.run(*WITH_THREADS, "plain_threads_import_nothing")
+
+
 @both_modes
 def test_exit_sends_last_report(deployment: Deployment, command: list[str]) -> None:
     assert "Traceback" not in deployment.run(*command, "fail_to_render")

@@ -259,6 +259,21 @@ def background_threads_import_nothing() -> None:
     assert not imported, imported
 
 
+def plain_threads_import_nothing() -> None:
+    # A child that is forked during an import inherits the module's lock, and its thread hangs.
+    imported = set()
+
+    class Finder:
+        def find_spec(self, name: str, *_: object) -> None:
+            if threading.current_thread() is not threading.main_thread():
+                imported.add(name)
+
+    sys.meta_path.insert(0, Finder())
+    with new_config(cache_file="cache") as live:
+        assert live.wait_for_revision(set_model("large"), TIMEOUT)
+    assert not imported, imported
+
+
 def close_releases_resources() -> None:
     def count() -> int:
         gc.collect()
