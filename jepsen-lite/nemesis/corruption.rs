@@ -67,8 +67,20 @@ fn check_node(lab: &mut Lab, slot: u8, saved: &Path) -> anyhow::Result<Evidence>
     let violation = (!is_explained(status, true, &log, &node.data()))
         .then(|| format!("node {slot} exited on corrupt files with {status}: {log}"));
     copy(saved, &node.data())?;
-    node.suspect = false;
     lab.start(slot)?;
+    lab.settle(slot, START_TIMEOUT)?;
+    // A node can acknowledge entries before it reads the corrupt block. It must then reject the saved
+    // files, and is replaced at the end of the run.
+    let node = lab.node(slot)?;
+    let is_outdated = node.server.is_none() && node.log_tail(1).contains("stale copy");
+    if !is_outdated {
+        node.suspect = false;
+        node.expectation = Expectation::Running;
+        if node.server.is_none() {
+            // The second exit is recorded as a crash.
+            lab.start(slot)?;
+        }
+    }
     let last = log.lines().last().unwrap_or_default();
     Ok(Evidence { effective: true, detail: format!("rejected, {status}: {last}"), violation })
 }
