@@ -1,6 +1,6 @@
 //! The lasting faults of a cluster with three voters and a standby.
 
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub enum Kind {
 enum Cause {
     Partial(Partial),
     Shim(Field),
-    Flapping(Sender<()>, JoinHandle<anyhow::Result<()>>),
+    Flapping(SyncSender<()>, JoinHandle<anyhow::Result<()>>),
     Quota,
     Link(Cut),
 }
@@ -132,7 +132,7 @@ fn restart_standby(lab: &mut Lab, options: Vec<String>) -> anyhow::Result<()> {
 }
 
 fn flap(network: Network, slot: u8) -> Cause {
-    let (stop, stopped) = mpsc::channel();
+    let (stop, stopped) = mpsc::sync_channel(1);
     let thread = thread::spawn(move || {
         for (is_connected, duration) in FLAP.into_iter().cycle() {
             network.set_connected(Port::Node(slot), is_connected)?;

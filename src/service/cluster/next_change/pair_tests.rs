@@ -85,7 +85,7 @@ impl World {
                 _ if votes => Seat::Voter,
                 _ => Seat::Standby,
             },
-            responds: !(has(Down) || is_away || (has(Flaps) && tick % 3 != 0)),
+            responds: !(has(Down) || is_away || (has(Flaps) && !tick.is_multiple_of(3))),
             is_paused: can_pause && (has(FullDisk) || (has(SmallQuota) && votes)),
             is_stuck: has(Stuck) || (has(Slow) && tick % 3 == 1),
             is_current: true,

@@ -267,7 +267,7 @@ fn grpc_probes() -> Vec<Probe> {
             report: message!(ReportRequest, namespace: ns, environment: env, id: "77")));
         "ClientService/Leave": LeaveRequest(id: "77");
         "ClientService/LeaveWithOptions":
-            LeaveWithOptionsRequest(request: message!(LeaveRequest, id: "77"));
+            LeaveWithOptionsRequest(request: v1::LeaveRequest { id: "77".into() });
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
         "TenantService/ListTenantEntries":
             ListTenantEntriesRequest(namespace: format!("{ns}/*,{ns}"), environment: env);
