@@ -141,6 +141,7 @@ groups:
           unless on (job, cluster)
           (
             ALERTS{alertname=~"DiskNotAnswering|NodeDown|NodeStatesDiffer|NodeWaiting|QuorumLost|ServiceDown|StorageFailure", alertstate="firing"}
+            or ALERTS{alertname="ReplicationLag"}
             or llm_config_restart_problems{job="llm-config-manager"} > 0
             or llm_config_raft_behind_seconds{job="llm-config-manager"} > 60
             or max_over_time(llm_config_raft_has_leader{job="llm-config-manager"}[1m]) == 0
