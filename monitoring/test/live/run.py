@@ -140,6 +140,10 @@ class Run:
 
     def _check_node_replacement(self) -> None:
         """Checks that the documented node replacement procedure triggers no alerts."""
+        # The leader counts the nodes that the last fault killed as failed for a while, and the
+        # accelerated RestartUnsafe fires within that time.
+        fragile = 'llm_config_raft_failure_tolerance == 0 or ALERTS{alertname="RestartUnsafe"}'
+        wait_for("the voters to recover", 60, lambda: not self._stack.query(fragile))
         report("replacing a node")
         # Ignore existing alerts, since earlier faults used up the error budgets. The new node also
         # uses the host's disk.
