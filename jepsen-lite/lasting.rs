@@ -1,6 +1,6 @@
 //! Leaves one partial fault in place, and checks that the cluster reports it and works around it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -161,10 +161,7 @@ impl Scenario<'_> {
     }
 
     fn start(&self) -> anyhow::Result<Lab> {
-        let run = crate::run_name()?;
-        let out = std::path::absolute(self.options.out.join(&run))?;
-        fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
-        println!("  logs: {}", out.display());
+        let (run, out) = new_run(&self.options.out)?;
         let mut lab = Lab::create(lab::Settings {
             run,
             initial_members: 3,
@@ -214,6 +211,15 @@ impl Scenario<'_> {
             Some(format!("{time:?} ms: node {node} was unready"))
         })
     }
+}
+
+/// Names a run, and creates the directory for its logs in `parent`.
+pub(crate) fn new_run(parent: &Path) -> anyhow::Result<(String, PathBuf)> {
+    let run = crate::run_name()?;
+    let out = std::path::absolute(parent.join(&run))?;
+    fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
+    println!("  logs: {}", out.display());
+    Ok((run, out))
 }
 
 /// Polls a condition. Returns false on timeout.

@@ -3,10 +3,10 @@
 mod faults;
 
 use std::cell::Cell;
+use std::iter;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use std::{fs, iter};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
@@ -149,10 +149,7 @@ impl Pair<'_> {
     }
 
     fn start(&self) -> anyhow::Result<Lab> {
-        let run = crate::run_name()?;
-        let out = std::path::absolute(self.options.out.join(&run))?;
-        fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
-        println!("  logs: {}", out.display());
+        let (run, out) = lasting::new_run(&self.options.out)?;
         let mut lab = Lab::create(lab::Settings {
             run,
             initial_members: 3,
