@@ -396,10 +396,11 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
     down: set[str] = set()
     newest = False
     while True:
+        yield from discover(core, request.write, deadline)
+        # Check after the discovery, because the client can be closed while it runs.
         if lost and core.closed:
             raise _final_error(request, lost, reason, code)
         core.check_open()
-        yield from discover(core, request.write, deadline)
         sent_at = time.monotonic()
         if failures and sent_at > deadline - ATTEMPT_MIN:
             raise _final_error(request, lost, reason, code)
@@ -599,6 +600,8 @@ class ClusterView:
 
 def discover(core: Core, for_leader: bool, deadline: float) -> Calling[None]:
     """Refreshes the member list if a refresh is due. Errors are ignored."""
+    if core.closed:
+        return
     node = core.nodes.start_discovery(for_leader and core.options.follow_leader)
     if node is None:
         return
@@ -610,8 +613,7 @@ def discover_at(core: Core, due: float) -> Calling[None]:
     """Refreshes the member list at `due`, unless another call or watch has done so by then."""
     while (remaining := due - time.monotonic()) > 0:
         yield Sleep(remaining)
-    if not core.closed:
-        yield from discover(core, False, math.inf)
+    yield from discover(core, False, math.inf)
 
 
 def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:

@@ -219,7 +219,7 @@ class AsyncTransport:
     async def aclose(self) -> None:
         """Closes all connections."""
         place = current_loop()
-        # A request that the closing cancels can open another pool before its call ends.
+        # Another task, such as a live config's reporter, can open a pool while these close.
         while pools := self._pools.pop(place, None):
             for _, lifetime in pools.values():
                 await lifetime.aclose()

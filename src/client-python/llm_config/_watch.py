@@ -181,8 +181,8 @@ def watch(core: Core, request: WatchRequest) -> Watching:
     failed: set[Node] = set()
     initial_cluster, reason = "", ""
     while True:
-        core.check_open()
         yield from discover(core, False, time.monotonic() + core.options.timeout)
+        core.check_open()
         auth_error = core.auth_error()
         if auth_error is not None:
             raise auth_error

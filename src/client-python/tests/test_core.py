@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from llm_config import NotSent, Options, OutcomeUnknown, Rejected, Unauthenticated
+from llm_config import Closed, NotSent, Options, OutcomeUnknown, Rejected, Unauthenticated
 from llm_config._api import Api
 from llm_config._core import Core, Fault, Request, Response, Send, Sleep, call
 from llm_config._follow import pause_after
@@ -259,3 +259,13 @@ def test_stops_retrying_before_idempotency_key_expires(clock: Clock) -> None:
     with pytest.raises(OutcomeUnknown):
         run(clock, nodes, replace(WRITE, timeout=3600))
     assert 500 < sent[-1] - sent[0] < 600
+
+
+@pytest.mark.parametrize("kind", ["write", "watch"])
+def test_sends_nothing_when_closed_during_discovery(clock: Clock, kind: str) -> None:
+    core = Core(Options(endpoints="a:1,b:1"))
+    machine: Any = call(core, WRITE) if kind == "write" else watch(core, WatchRequest())
+    assert next(machine).url.endswith("/api/v1/cluster")
+    core.closed = True
+    with pytest.raises(Closed):
+        machine.send(Fault("canceled", sent=True))
