@@ -32,6 +32,10 @@ TIMING_TESTS: dict[str, list[str]] = {
     "A closing client has only two seconds to report its problem and deregister.": [
         "* released *: *a short job pauses a canary with a renamed variable at its first step*",
     ],
+    "The test collects garbage once, and the live config's thread must not be handling an event at that moment.": [
+        "* current python: test_unreferenced_live_config_stops",
+        "9e52a908 current python: test_one_that_nobody_refers_to_ends",
+    ],
 }
 
 

@@ -71,12 +71,17 @@ def test_unreferenced_live_config_stops(cluster: Cluster) -> None:
     cluster.bookmark_seconds = 30
     cluster.put("n", "k", 1)
     before = len(os.listdir("/proc/self/fd"))
+
+    def stopped() -> bool:
+        # A cycle survives a collection that runs while its thread is handling an event.
+        gc.collect()
+        return no_client_threads()
+
     with Client(cluster.endpoints) as client:
         for _ in range(5):
             LiveConfig(client, "n").start()
             Application(client)
-        gc.collect()
-        until(no_client_threads, "client threads to stop")
+        until(stopped, "client threads to stop")
 
     def closed() -> bool:
         cluster.put("n", "k", 2)  # a write makes the nodes detect closed connections
