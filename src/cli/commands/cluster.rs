@@ -193,9 +193,7 @@ async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
     };
     // A leader that isn't upgraded yet doesn't know the new format, and reports its own as finalized.
     let is_older_leader = upgrade.supported_format < u32::from(llm_config_domain::COMMAND_FORMAT);
-    let mut versions = members.iter().map(|member| &member.version).filter(|text| !text.is_empty());
-    let is_mixed = versions.next().is_some_and(|first| versions.any(|other| other != first));
-    if is_older_leader && is_mixed {
+    if is_older_leader && has_newer_member(&members, upgrade.node_id) {
         anyhow::bail!(OLDER_MEMBER);
     }
     if let Some(name) = &upgrade.backup {
@@ -205,6 +203,23 @@ async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
         );
     }
     session.output.print_text(&upgrade, |upgrade| one_line(&upgrade.summary()) + "\n")
+}
+
+/// Returns whether a member runs a later minor release than the leader. Members that seem older don't
+/// count: the leader checks them itself, and a node records its new version only after it has started.
+fn has_newer_member(members: &[v1::Member], leader_id: u64) -> bool {
+    let leader = members.iter().find(|member| member.id == leader_id);
+    let Some(leader_release) = leader.and_then(minor_release) else {
+        return false;
+    };
+    members.iter().filter_map(minor_release).any(|release| release > leader_release)
+}
+
+fn minor_release(member: &v1::Member) -> Option<(u32, u32)> {
+    let mut numbers = member.version.split('.');
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 async fn clear_cache(session: &Session) -> anyhow::Result<()> {
@@ -238,4 +253,31 @@ fn members_table(members: &[MemberView]) -> comfy_table::Table {
             or_dash(&member.addresses.raft),
         ]
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_release_than_the_leaders_means_an_unfinished_upgrade() {
+        for (leader, follower, expected) in [
+            ("0.5.0", "0.6.0", true),
+            ("0.9.3", "0.10.0", true),
+            ("0.5.0", "0.5.0", false),
+            ("0.5.0", "0.5.1", false),
+            // The follower was just restarted, and hasn't recorded its new version yet.
+            ("0.5.0", "0.4.0", false),
+            ("0.5.0", "unknown", false),
+            ("", "0.5.0", false),
+        ] {
+            let member = |id, version: &str| v1::Member {
+                id,
+                version: version.to_owned(),
+                ..Default::default()
+            };
+            let members = [member(1, follower), member(2, leader)];
+            assert_eq!(has_newer_member(&members, 2), expected, "{leader} and {follower}");
+        }
+    }
 }
