@@ -34,7 +34,7 @@ TIMING_TESTS: dict[str, list[str]] = {
     ],
     "The test collects garbage once, and the live config's thread must not be handling an event at that moment.": [
         "* current python: test_unreferenced_live_config_stops",
-        "9e52a908 current python: test_one_that_nobody_refers_to_ends",
+        "9e52a908 current python: test_one_that_*_refers_to_ends",
     ],
 }
 
