@@ -130,12 +130,29 @@ ACCEPTED: dict[str, list[Difference]] = {
         )
         for suite in ("released python", "released node", "current rust")
     ],
-    "`backup verify` promises that the same release can restore the file, so success would be wrong for format 8.": [
-        "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` no longer exits with 0",
-        Failure(
-            "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` now exits with 1",
-            "it has format *, and this release supports up to 7",
-        ),
+    "`backup verify` promises that the same release can restore the file, so it rejects a newer format.": [
+        difference
+        for commit, newest in (("3cb22cb2", 7), ("ce19740c", 8))
+        for difference in (
+            f"{commit} released cli: */backup.md #2 `llm-config backup verify store.backup` no longer exits with 0",
+            Failure(
+                f"{commit} released cli: */backup.md #2 `llm-config backup verify store.backup` now exits with 1",
+                f"it has format *, and this release supports up to {newest}",
+            ),
+        )
+    ],
+    "The built-in prompt schema rejected `maxTokens`, which Bedrock and several JavaScript SDKs require.": [
+        f"{commit} {suite}: */prompts.md {difference}"
+        for commit, suites in (
+            ("9a9eae1d", ("manual", "released server")),
+            ("3cb22cb2", ("manual", "released server", "mixed cluster")),
+        )
+        for suite in suites
+        for difference in (
+            '#* `llm-config set *{"maxTokens": 50}*` no longer exits with 1',
+            '#* `llm-config set *{"maxTokens": 50}*` now exits with 0',
+            'now stores shop/assistant base prompt/greet v1 *{"maxTokens": 50}}',
+        )
     ],
     "A restarted rollout served a candidate that needs a variable that the application never passes.": [
         Failure(

@@ -56,7 +56,8 @@ def test_current_cli_runs_the_manual_on_a_released_server(
     release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
-    assert not behavior.differences(release.commit, "manual", release.tree, tmp_path)
+    differences = behavior.differences(release.commit, "manual", release.tree, tmp_path)
+    accepted.check(release.commit, "released server", differences)
 
 
 @every_release

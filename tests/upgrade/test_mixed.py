@@ -6,6 +6,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cache, partial
 from pathlib import Path
 
+import accepted
 import behavior
 import examples
 import manual
@@ -60,7 +61,7 @@ def test_cli(release: Release, tmp_path: Path, subtests: pytest.Subtests) -> Non
             observed = [line for page_run in page_runs[name] for line in page_run.result()]
             differences = behavior.compare(release.commit, "manual", observed, tmp_path / name)
             differences += role_runs[name].result()
-            assert not differences, "\n".join(map(describe, differences))
+            accepted.check(release.commit, "mixed cluster", differences)
 
 
 @cache
