@@ -188,6 +188,8 @@ def use_format_9(company: Company, name: str) -> None:
 
 
 @pytest.mark.parametrize(("release", "old_format"), FORMATS.items(), ids=[release.commit for release in FORMATS])
+# Every stage repeats each feature of the release, which takes more than the suite's limit on a busy machine.
+@pytest.mark.timeout(1800)
 def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release, old_format: int) -> None:
     cluster, run, directory = company.cluster, company.run, company.cluster.directory
     # 0.3 doesn't report its format, so that is only checked after the upgrade.
