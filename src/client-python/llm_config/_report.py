@@ -175,6 +175,9 @@ class Reporter:
         self._started = self._stopped = self._is_sending = False
         # Set once the process or the live config has started to shut down.
         self._exit: str | None = None
+        # Set once `report_exit` sends the last requests. A later report would register the client
+        # again, and the process may die before it deregisters.
+        self._is_taken_over = False
         # When the last report was accepted, and its interval. None after a failure.
         self._last_success: tuple[Instant, float] | None = None
 
@@ -253,7 +256,7 @@ class Reporter:
         with anyio.CancelScope(shield=True, deadline=deadline):
             if self._needs_flush(report):
                 await self._flush(report, deadline)
-            if self._accepted_by is not None:
+            if self._accepted_by is not None and not self._is_taken_over:
                 await self._send("DELETE", self._accepted_by)
 
     def _needs_flush(self, report: Mapping[str, Any]) -> bool:
@@ -302,14 +305,17 @@ class Reporter:
 
     async def _put(self, report: Mapping[str, Any]) -> int | None:
         """Sends a report. Returns the HTTP status, or None if there was no response."""
-        self._schedule.sending(anyio.current_time(), report)
-        node, body = self._next_attempt(report)
+        # Each thread sets its own flag before it reads the other's, so only one of them continues.
         self._is_sending, self._last_success = True, None
         try:
+            if self._is_taken_over:
+                return None
+            self._schedule.sending(anyio.current_time(), report)
+            node, body = self._next_attempt(report)
             reply = await self._send("PUT", node, body)
+            status = self._handle_reply(node, body, reply)
         finally:
             self._is_sending = False
-        status = self._handle_reply(node, body, reply)
         if isinstance(reply, Response) and 200 <= reply.status < 300:
             self._accepted = report
             self._last_success = Instant.now(), _interval(reply)
@@ -331,6 +337,7 @@ class Reporter:
         if "outcomes" not in report or (is_known and not is_final):
             return
         self._stopped |= is_final
+        self._is_taken_over |= is_final
         # A report without the exit must not overtake this one.
         wait_until = time.monotonic() + IN_FLIGHT_TIMEOUT / 2
         while self._is_sending and time.monotonic() < wait_until:

@@ -156,6 +156,27 @@ def test_sigterm_does_not_wait_for_an_unresponsive_node(cluster: Cluster, run: R
     assert done.returncode == -signal.SIGTERM
 
 
+def test_close_during_sigterm_does_not_register_again(cluster: Cluster, run: Run) -> None:
+    start_guarded_rollout(cluster)
+    done = run("""
+        live = use(new().start())
+        kill = os.kill
+
+        def close_and_kill(*arguments):
+            live.close()
+            kill(*arguments)
+
+        # The handler calls `os.kill` after it has deregistered.
+        os.kill = close_and_kill
+        kill(os.getpid(), signal.SIGTERM)
+    """)
+    assert done.returncode == -signal.SIGTERM, done.stderr
+    methods = [report.method for report in cluster.reports]
+    assert methods[methods.index("DELETE") :] == ["DELETE"]
+    assert endings(cluster) == [("expected", True)]
+    assert candidate_counts(cluster) == (1, 0)
+
+
 def test_child_can_be_terminated_immediately(cluster: Cluster, run: Run) -> None:
     start_guarded_rollout(cluster)
     done = run("""
