@@ -24,7 +24,7 @@ def test_accepted_differences_belong_to_a_suite() -> None:
     test_suites = ["current rust", "roles"]
     test_suites += [f"examples on a {state} cluster" for state in ("new", "restored")]
     test_suites += [f"{sdk} {language}" for sdk in ("current", "released") for language in ("python", "node")]
-    comparisons = ["names", *behavior.SUITES, "released cli", "chart"]
+    comparisons = ["names", *behavior.SUITES, "released cli", "released server", "mixed cluster", "chart"]
     for entry in (entry for entries in accepted.ACCEPTED.values() for entry in entries):
         commit, suite = accepted.name_of(entry).partition(":")[0].split(" ", 1)
         assert commit in RELEASES, entry
