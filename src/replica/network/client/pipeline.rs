@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt as _};
@@ -15,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::{Peer, Responses, append_to_proto, malformed, rpc_error, timed_out, unreachable};
 use crate::local::Local;
-use crate::network::connections::Purpose;
+use crate::network::connections::{Link, Purpose};
 use crate::storage::purge_guard::ReadProgress;
 use crate::timings::Rpc;
 use crate::types::Types;
@@ -37,10 +38,14 @@ impl Peer {
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
-        let local = Arc::clone(&self.local);
-        let rest = input.filter(move |message| std::future::ready(!is_redundant(&local, message)));
-        let input = futures::stream::iter([first]).chain(rest);
         let mut client = self.client(Purpose::Append)?;
+        let connection = Connection::current(self.link());
+        let local = Arc::clone(&self.local);
+        let rest = connection
+            .clone()
+            .until_replaced(input)
+            .filter(move |message| std::future::ready(!is_redundant(&local, message)));
+        let input = futures::stream::iter([first]).chain(rest);
         // Track in-flight messages. Responses arrive in the same order.
         let in_flight = Arc::new(Mutex::new(VecDeque::new()));
         let queue = Arc::clone(&in_flight);
@@ -73,14 +78,18 @@ impl Peer {
         let peer: &'s Self = self;
         let replies = response.inspect_err(|error| peer.append_failed(error))?.into_inner();
         let reading = peer.local.state.log_guard.reading();
-        let initial_state = Some((replies, in_flight, reading, keep_open));
+        let initial_state = Some((replies, in_flight, reading, connection, keep_open));
         let responses = futures::stream::unfold(initial_state, move |state| async move {
-            let (mut replies, in_flight, mut reading, keep_open) = state?;
+            let (mut replies, in_flight, mut reading, connection, keep_open) = state?;
             loop {
                 let (has_in_flight, timeout) = {
                     let in_flight = in_flight.lock();
                     (awaited(&in_flight).is_some(), peer.response_timeout(&in_flight))
                 };
+                // The end of the stream may never arrive on that connection.
+                if !has_in_flight && connection.is_replaced() {
+                    return None;
+                }
                 let activity = peer.local.progress.activity_of(peer.target);
                 let result = tokio::select! {
                     biased;
@@ -104,7 +113,8 @@ impl Peer {
                     peer.append_failed(error);
                 }
                 let continues = matches!(result, Ok(Ok(_)));
-                let next = continues.then_some((replies, in_flight, reading, keep_open));
+                let next =
+                    continues.then_some((replies, in_flight, reading, connection, keep_open));
                 return Some((result, next));
             }
         });
@@ -174,6 +184,32 @@ fn is_redundant(local: &Local, message: &AppendEntriesRequest<Types>) -> bool {
     message.entries.is_empty()
         && message.leader_commit == Some(last_sent)
         && local.expected_index.load(Ordering::Relaxed) > last_sent.index
+}
+
+/// The connection that a stream uses. Once the link check has replaced it, the messages in flight
+/// complete or time out, and openraft then opens a stream on the new connection.
+#[derive(Clone)]
+struct Connection {
+    link: Arc<Link>,
+    id: Option<u64>,
+}
+
+impl Connection {
+    fn current(link: Arc<Link>) -> Self {
+        Self { id: link.connection_id(Purpose::Append), link }
+    }
+
+    fn is_replaced(&self) -> bool {
+        self.link.connection_id(Purpose::Append) != self.id
+    }
+
+    /// A connection can deliver requests but lose their responses. More requests would then keep
+    /// the peer active, which would postpone the timeout indefinitely.
+    fn until_replaced<S: Stream + Unpin>(self, mut input: S) -> impl Stream<Item = S::Item> {
+        futures::stream::poll_fn(move |cx| {
+            if self.is_replaced() { Poll::Ready(None) } else { input.poll_next_unpin(cx) }
+        })
+    }
 }
 
 /// A sent message that is awaiting a response.

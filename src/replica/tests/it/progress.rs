@@ -17,12 +17,18 @@ use crate::support::{
 
 /// The number of reads that a proxied connection can hold back.
 const DELAYED_READS: usize = 1_024;
+/// The types of the HTTP/2 frames that make up a response: `DATA` and `HEADERS`.
+const RESPONSE_FRAMES: [u8; 2] = [0, 1];
 
 /// The faults of a proxy in front of one node.
 #[derive(Default)]
 struct Proxy {
     /// Whether connections discard everything from their next large message on.
     drops_large: AtomicBool,
+    /// Whether the open connections that have carried a large message discard all responses. They
+    /// still pass HTTP/2 pings, as a service mesh would.
+    mutes_open: AtomicBool,
+    is_muted_connection_closed: AtomicBool,
     rejects_new: AtomicBool,
     delay_ms: AtomicU64,
     /// The rate of each connection, or 0 for no limit.
@@ -45,12 +51,18 @@ impl Proxy {
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
         let (queue, mut queued) = tokio::sync::mpsc::channel(DELAYED_READS);
-        let this = &self;
+        let (this, can_be_muted) = (&self, &AtomicBool::new(false));
+        let is_muted =
+            || can_be_muted.load(Ordering::Relaxed) && this.mutes_open.load(Ordering::Relaxed);
         let receive = async move {
             let mut buffer = vec![0; 64 << 10];
             let mut is_dead = false;
             while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
-                is_dead |= count > 4_000 && this.drops_large.load(Ordering::Relaxed);
+                let is_large = count > 4_000;
+                is_dead |= is_large && this.drops_large.load(Ordering::Relaxed);
+                if is_large && !this.mutes_open.load(Ordering::Relaxed) {
+                    can_be_muted.store(true, Ordering::Relaxed);
+                }
                 let delay = this.delay_ms.load(Ordering::Relaxed);
                 let due = tokio::time::Instant::now() + Duration::from_millis(delay);
                 if !is_dead {
@@ -75,10 +87,24 @@ impl Proxy {
             }
             Ok(())
         };
-        tokio::select! {
+        let respond = async {
+            loop {
+                let mut header = [0; 9];
+                from_server.read_exact(&mut header).await?;
+                let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
+                let mut payload = vec![0; length as usize];
+                from_server.read_exact(&mut payload).await?;
+                if !(is_muted() && RESPONSE_FRAMES.contains(&header[3])) {
+                    to_client.write_all(&[&header[..], &payload].concat()).await?;
+                }
+            }
+        };
+        let result = tokio::select! {
             result = futures::future::try_join(receive, deliver) => result.map(drop),
-            result = tokio::io::copy(&mut from_server, &mut to_client) => result.map(drop),
-        }
+            result = respond => result,
+        };
+        self.is_muted_connection_closed.fetch_or(is_muted(), Ordering::Relaxed);
+        result
     }
 }
 
@@ -156,6 +182,46 @@ async fn follower_replaces_a_silently_dead_stream() {
     {
         assert!(Instant::now() < deadline, "writes did not resume");
     }
+    cluster.stop().await;
+}
+
+/// Returns the last entry that the leader knows a follower has stored.
+fn acknowledged(cluster: &Cluster, id: u64) -> Option<u64> {
+    cluster.node(1).status().members.iter().find(|member| member.id == id)?.matched_index
+}
+
+/// Starts a cluster whose leader gets no responses on its append connection to node 3.
+async fn start_muted() -> (Cluster, [Arc<Proxy>; 3]) {
+    let (cluster, proxies) = start_proxied().await;
+    let before = acknowledged(&cluster, 2).max(acknowledged(&cluster, 3));
+    propose(cluster.node(1), prompt()).await.result.unwrap();
+    eventually("node 3 has the prompt", || acknowledged(&cluster, 3) > before).await;
+    proxies[2].mutes_open.store(true, Ordering::Relaxed);
+    (cluster, proxies)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_replaces_a_busy_stream_whose_responses_are_lost() {
+    let (cluster, _proxies) = start_muted().await;
+    let (before, deadline) = (acknowledged(&cluster, 3), test_deadline());
+    let text = format!("\"{}\"", "x".repeat(8_000));
+    while acknowledged(&cluster, 3) <= before {
+        assert!(Instant::now() < deadline, "node 3 acknowledged no more entries");
+        // Node 3 keeps receiving these writes, so it never looks idle.
+        propose(cluster.node(1), set_text("prompt", &text)).await.result.unwrap();
+        tokio::time::sleep(tuning().heartbeat_interval).await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_replaces_an_idle_stream_whose_responses_are_lost() {
+    let (cluster, proxies) = start_muted().await;
+    let is_closed = || proxies[2].is_muted_connection_closed.load(Ordering::Relaxed);
+    eventually("the leader closes the connection", is_closed).await;
+    let before = acknowledged(&cluster, 3);
+    write(cluster.node(1), "after", 1).await;
+    eventually("node 3 acknowledges the write", || acknowledged(&cluster, 3) > before).await;
     cluster.stop().await;
 }
 
