@@ -3,7 +3,7 @@
 //! A bypass skips the usual path, such as staging or a file in Git. That path therefore still has the
 //! earlier value, and its next use would undo the fix without anyone noticing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use llm_config_domain::effects::{Effect, Point, version_at};
 use llm_config_domain::rollouts::rollout;
@@ -17,7 +17,8 @@ use super::notices::{Notice, NoticeKind, Topic, attribution};
 use super::origins;
 use crate::error::Result;
 
-/// `effects` must be limited to what the caller can read.
+/// Returns one warning for each replaced hotfix that the draft doesn't mention yet. `effects` must be
+/// limited to what the caller can read.
 pub(super) fn notices(
     view: &View,
     permissions: &Permissions,
@@ -25,7 +26,7 @@ pub(super) fn notices(
     effects: &[Effect],
     written: &BTreeSet<&Address>,
 ) -> Result<Vec<Notice>> {
-    let mut notices = Vec::new();
+    let mut replaced = Vec::new();
     for effect in effects {
         if !changes_value(effect) {
             continue;
@@ -41,7 +42,7 @@ pub(super) fn notices(
                     _ if is_written => "deletes",
                     _ => "overrides",
                 };
-                notices.push(warning(&fix, origins::describe_replacement(verb, &fix)));
+                replaced.push((origins::describe_replacement(verb, &fix), fix));
             }
         }
         for address in refilled(effect, written) {
@@ -50,11 +51,11 @@ pub(super) fn notices(
             {
                 let environment = address.environment;
                 let message = format!("was deleted from {environment} {}", attribution(&deletion));
-                notices.push(warning(&deletion, format!("{message}, and this sets it again")));
+                replaced.push((format!("{message}, and this sets it again"), deletion));
             }
         }
     }
-    Ok(notices)
+    Ok(new_warnings(&draft.notices, replaced))
 }
 
 /// Returns the entries whose deletion the effect would undo, if they were deleted.
@@ -73,8 +74,25 @@ fn refilled(effect: &Effect, written: &BTreeSet<&Address>) -> BTreeSet<Address> 
     environments.into_iter().map(address).collect()
 }
 
-fn warning(fix: &Entry, message: String) -> Notice {
-    NoticeKind::Warning.at(&fix.address, message).about(Topic::Override)
+/// Leaves out the fixes that a promotion's conflict, a proposal's author or an earlier effect has
+/// mentioned. A proposal only stores the text of its notices, so the attribution identifies a fix.
+fn new_warnings(known: &[Notice], replaced: Vec<(String, Entry)>) -> Vec<Notice> {
+    let subject = |address: &Address| (address.namespace.clone(), address.key.clone());
+    let mut texts = BTreeMap::<_, String>::new();
+    for notice in known.iter().filter(|notice| notice.topic == Some(Topic::Override)) {
+        if let Some(address) = &notice.address {
+            texts.entry(subject(address)).or_default().push_str(&notice.message);
+        }
+    }
+    let mut warnings = Vec::new();
+    for (message, fix) in replaced {
+        let text = texts.entry(subject(&fix.address)).or_default();
+        if !text.contains(&attribution(&fix)) {
+            text.push_str(&message);
+            warnings.push(NoticeKind::Warning.at(&fix.address, message).about(Topic::Override));
+        }
+    }
+    warnings
 }
 
 /// A rollout counts when it starts, because a timer can take all of its other steps.

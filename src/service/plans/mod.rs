@@ -213,7 +213,8 @@ impl Service {
         let moved = providers::notices(view, &state, &permissions, &effects, kind, draft.origin)?;
         draft.note_once(moved);
         let written = BTreeSet::from_iter(versions.iter().map(|version| &version.address));
-        draft.note_once(hotfixes::notices(view, &permissions, draft, &effects, &written)?);
+        let hotfixes = hotfixes::notices(view, &permissions, draft, &effects, &written)?;
+        draft.notices.extend(hotfixes);
 
         let mut plan = Plan {
             writes: state.writes(&versions)?,

@@ -127,3 +127,35 @@ async fn every_way_to_bring_back_a_deleted_key_has_a_warning() {
     let plan = root.plan(&write("production", json!({"own": 4}))).await;
     assert_contains(&overrides(&plan).concat(), "was deleted from production by");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn conflict_with_a_rollout_does_not_hide_a_hotfix() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("base", json!({"k": 1})).await;
+    root.write("production", json!({"k": 2})).await;
+    root.start("k", "production").await;
+    root.protect("production").await;
+    root.bypass(&write("production", json!({"k": null}))).await;
+    root.write("staging", json!({"k": 6})).await;
+    let messages = overrides(&root.plan(&promotion()).await);
+    assert_eq!(messages.len(), 2, "{messages:?}");
+    assert_contains(&messages[0], "interrupts rollout");
+    assert_contains(&messages[1], "was deleted from production by");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_hotfix_of_a_key_has_one_notice() {
+    let node = finalized().await;
+    let root = admin(&node);
+    with_hotfix(&node, "production", Value::Null).await;
+    root.bypass(&write("base", json!({"k": 4}))).await;
+    let edit = write("production", json!({"k": 5}));
+    let id = User::new(&node, "ci", "read propose", "production").await.propose(&edit).await;
+    for intent in [edit, promotion(), json!({"proposal": {"namespace": "*", "id": id}})] {
+        let messages = overrides(&root.plan(&intent).await);
+        assert_eq!(messages.len(), 2, "{intent}: {messages:?}");
+        assert_contains(&messages.concat(), "deleted");
+        assert_contains(&messages.concat(), "set in base");
+    }
+}
