@@ -51,7 +51,9 @@ class Expectation:
             case a.Decline(title) if self.require(title in before.proposals, "the proposal is closed"):
                 proposal = after.proposals.pop(title)
                 is_reviewer = action.by in reviewers(before, proposal)
-                self.require(is_reviewer or action.by == proposal.write.by, "a permission is missing")
+                is_author = action.by == proposal.write.by
+                can_withdraw = is_author and before.can(action.by, "propose", proposal.write.scope[1])
+                self.require(is_reviewer or can_withdraw, "a permission is missing")
             case a.Plan(write):
                 planned = Expectation(before, write, is_plan=True)
                 self.changes, self.preview = planned.changes, planned.preview
