@@ -31,9 +31,13 @@ pub enum Partial {
 static ACTIVE: Mutex<Option<(Partial, u64)>> = Mutex::new(None);
 /// The number of connections that a fault has broken or prevented.
 static EFFECTS: AtomicU64 = AtomicU64::new(0);
+/// The number of calls to [`set`].
+static GENERATION: AtomicU64 = AtomicU64::new(0);
 
+/// Setting the same fault again extends it to the connections that were opened since.
 pub fn set(fault: Option<(Partial, u64)>) {
     *lock(&ACTIVE) = fault;
+    GENERATION.fetch_add(1, Ordering::Relaxed);
 }
 
 pub fn effects() -> u64 {
@@ -50,18 +54,18 @@ pub struct Stream {
     inner: TcpStream,
     from: u64,
     to: String,
-    predates_fault: bool,
+    generation: u64,
     is_dead: bool,
 }
 
 pub async fn connect(from: u64, to: String) -> io::Result<Stream> {
-    let fault = fault_between(from, &to);
-    if fault == Some(Partial::NewConnections) {
+    let generation = GENERATION.load(Ordering::Relaxed);
+    if fault_between(from, &to) == Some(Partial::NewConnections) {
         EFFECTS.fetch_add(1, Ordering::Relaxed);
         return std::future::pending().await;
     }
     let inner = TcpStream::connect(to.clone()).await?;
-    Ok(Stream { inner, from, to, predates_fault: fault.is_none(), is_dead: false })
+    Ok(Stream { inner, from, to, generation, is_dead: false })
 }
 
 impl AsyncRead for Stream {
@@ -87,7 +91,9 @@ impl AsyncWrite for Stream {
         if !self.is_dead && bytes.len() > SMALL_BYTES {
             self.is_dead = match fault_between(self.from, &self.to) {
                 Some(Partial::LargePackets) => true,
-                Some(Partial::DeadConnections) => self.predates_fault,
+                Some(Partial::DeadConnections) => {
+                    self.generation < GENERATION.load(Ordering::Relaxed)
+                }
                 Some(Partial::NewConnections) | None => false,
             };
             EFFECTS.fetch_add(self.is_dead.into(), Ordering::Relaxed);

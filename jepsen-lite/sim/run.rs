@@ -277,6 +277,10 @@ impl Run {
         let mut probes = BTreeMap::new();
         while !waiting.is_empty() {
             if self.cluster.tick.is_multiple_of(PROBE_MS) {
+                // The link check can replace a connection before the fault has broken it.
+                if partial::effects() == 0 {
+                    partial::set(Some((fault, faulty)));
+                }
                 for &id in &waiting {
                     probes.insert(self.submit(id, large_probe()), id);
                 }
