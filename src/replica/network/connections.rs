@@ -300,7 +300,7 @@ impl Link {
     }
 
     /// Returns a value that changes when the connection for `purpose` is reset.
-    pub(crate) fn connection_id(&self, purpose: Purpose) -> Option<u64> {
+    fn connection_id(&self, purpose: Purpose) -> Option<u64> {
         self.channels.lock().get(&purpose).map(|(_, id)| *id)
     }
 
@@ -325,6 +325,31 @@ impl Link {
         let Some(address) = self.dialer.resolver.in_use() else { return false };
         let result = platform::connect(&address, self.dialer.timeout).await;
         result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+}
+
+/// The connection that a long-lived stream was opened on. Resetting a connection doesn't interrupt
+/// its streams, so each stream must notice the replacement and reopen.
+#[derive(Clone)]
+pub(crate) struct StreamConnection {
+    link: Arc<Link>,
+    purpose: Purpose,
+    id: Option<u64>,
+}
+
+impl StreamConnection {
+    /// Returns the connection that [`Link::client`] has just used for `purpose`.
+    pub(crate) fn current(link: Arc<Link>, purpose: Purpose) -> Self {
+        let id = link.connection_id(purpose);
+        Self { link, purpose, id }
+    }
+
+    pub(crate) fn link(&self) -> &Arc<Link> {
+        &self.link
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.link.connection_id(self.purpose) != self.id
     }
 }
 

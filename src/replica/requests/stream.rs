@@ -21,7 +21,7 @@ use tonic::{Code, Request, Status, Streaming};
 use super::forward;
 use crate::batch::write::{Attempt, Write};
 use crate::cluster::ping::root_cause;
-use crate::network::connections::{Link, Purpose};
+use crate::network::connections::{Purpose, StreamConnection};
 use crate::network::peer_identity;
 use crate::node::{Counters, Node};
 
@@ -184,15 +184,14 @@ struct Session {
     node: Arc<Node>,
     writes: Arc<Writes>,
     replies: Streaming<pb::ForwardReply>,
-    link: Arc<Link>,
-    connection: Option<u64>,
+    connection: StreamConnection,
 }
 
 impl Session {
     async fn open(node: &Arc<Node>, leader: u64, address: String) -> Result<Self, Status> {
         let link = node.local.link(leader, &address);
         let mut client = link.client(Purpose::Request).map_err(Status::unavailable)?;
-        let connection = link.connection_id(Purpose::Request);
+        let connection = StreamConnection::current(link, Purpose::Request);
         let writes =
             Arc::new(Writes { leader, state: Mutex::default(), sender: AtomicWaker::new() });
         let mut request = Request::new(Arc::clone(&writes).requests());
@@ -201,7 +200,7 @@ impl Session {
             tokio::time::timeout(node.local.tuning.progress_timeout(), client.forward(request));
         let response = call.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
         let replies = response.inspect_err(|_| writes.close())?.into_inner();
-        Ok(Self { node: Arc::clone(node), writes, replies, link, connection })
+        Ok(Self { node: Arc::clone(node), writes, replies, connection })
     }
 
     /// Accepts writes until the stream ends or should be replaced.
@@ -233,9 +232,10 @@ impl Session {
             return false;
         }
         let Some((leader, address)) = self.node.leader() else { return true };
-        let has_moved = !Arc::ptr_eq(&self.link, &self.node.local.link(leader, &address));
+        let current_link = self.node.local.link(leader, &address);
+        let has_moved = !Arc::ptr_eq(self.connection.link(), &current_link);
         // The link check replaces a connection that doesn't respond.
-        !has_moved && self.link.connection_id(Purpose::Request) == self.connection
+        !has_moved && !self.connection.is_replaced()
     }
 
     /// Delivers responses until the stream ends.
@@ -254,7 +254,7 @@ impl Session {
     }
 
     fn report(&self, error: &str) {
-        self.node.local.connections.call_failed(&self.link, Purpose::Request, error);
+        self.node.local.connections.call_failed(self.connection.link(), Purpose::Request, error);
     }
 
     /// Waits for the responses to the writes that were already sent.

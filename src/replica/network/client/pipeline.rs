@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::{Peer, Responses, append_to_proto, malformed, rpc_error, timed_out, unreachable};
 use crate::local::Local;
-use crate::network::connections::{Link, Purpose};
+use crate::network::connections::{Purpose, StreamConnection};
 use crate::storage::purge_guard::ReadProgress;
 use crate::timings::Rpc;
 use crate::types::Types;
@@ -39,11 +39,9 @@ impl Peer {
             return Ok(futures::stream::empty().boxed());
         };
         let mut client = self.client(Purpose::Append)?;
-        let connection = Connection::current(self.link());
+        let connection = StreamConnection::current(self.link(), Purpose::Append);
         let local = Arc::clone(&self.local);
-        let rest = connection
-            .clone()
-            .until_replaced(input)
+        let rest = until_replaced(connection.clone(), input)
             .filter(move |message| std::future::ready(!is_redundant(&local, message)));
         let input = futures::stream::iter([first]).chain(rest);
         // Track in-flight messages. Responses arrive in the same order.
@@ -186,30 +184,18 @@ fn is_redundant(local: &Local, message: &AppendEntriesRequest<Types>) -> bool {
         && local.expected_index.load(Ordering::Relaxed) > last_sent.index
 }
 
-/// The connection that a stream uses. Once the link check has replaced it, the messages in flight
-/// complete or time out, and openraft then opens a stream on the new connection.
-#[derive(Clone)]
-struct Connection {
-    link: Arc<Link>,
-    id: Option<u64>,
-}
-
-impl Connection {
-    fn current(link: Arc<Link>) -> Self {
-        Self { id: link.connection_id(Purpose::Append), link }
-    }
-
-    fn is_replaced(&self) -> bool {
-        self.link.connection_id(Purpose::Append) != self.id
-    }
-
-    /// A connection can deliver requests but lose their responses. More requests would then keep
-    /// the peer active, which would postpone the timeout indefinitely.
-    fn until_replaced<S: Stream + Unpin>(self, mut input: S) -> impl Stream<Item = S::Item> {
-        futures::stream::poll_fn(move |cx| {
-            if self.is_replaced() { Poll::Ready(None) } else { input.poll_next_unpin(cx) }
-        })
-    }
+/// Ends `input` once the link check has replaced the connection. The messages in flight complete or
+/// time out, and openraft then opens a stream on the new connection.
+///
+/// A connection can deliver requests but lose their responses. More requests would then keep the
+/// peer active, which would postpone the timeout indefinitely.
+fn until_replaced<S: Stream + Unpin>(
+    connection: StreamConnection,
+    mut input: S,
+) -> impl Stream<Item = S::Item> {
+    futures::stream::poll_fn(move |cx| {
+        if connection.is_replaced() { Poll::Ready(None) } else { input.poll_next_unpin(cx) }
+    })
 }
 
 /// A sent message that is awaiting a response.
