@@ -51,7 +51,8 @@ impl Proxy {
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
         let (queue, mut queued) = tokio::sync::mpsc::channel(DELAYED_READS);
-        let (this, can_be_muted) = (&self, &AtomicBool::new(false));
+        let this = &self;
+        let can_be_muted = &AtomicBool::new(false);
         let is_muted =
             || can_be_muted.load(Ordering::Relaxed) && this.mutes_open.load(Ordering::Relaxed);
         let receive = async move {
@@ -203,7 +204,8 @@ async fn start_muted() -> (Cluster, [Arc<Proxy>; 3]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_replaces_a_busy_stream_whose_responses_are_lost() {
     let (cluster, _proxies) = start_muted().await;
-    let (before, deadline) = (acknowledged(&cluster, 3), test_deadline());
+    let before = acknowledged(&cluster, 3);
+    let deadline = test_deadline();
     let text = format!("\"{}\"", "x".repeat(8_000));
     while acknowledged(&cluster, 3) <= before {
         assert!(Instant::now() < deadline, "node 3 acknowledged no more entries");
