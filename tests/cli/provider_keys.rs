@@ -65,3 +65,25 @@ fn promotion_stops_at_a_foreign_or_missing_key() {
     cli.ok("delete n model/chat -e production");
     cli.fails(PROMOTE, 1, "is the key for openai");
 }
+
+#[test]
+fn promotion_reports_each_key_of_a_model_once() {
+    let cli = Cli::start();
+    import(&cli, "base", &["openai", "anthropic"]);
+    // A hand-edited model can reuse the names that an import would avoid.
+    let model = ["MODEL_CHAT_API_KEY", "MODEL_CHAT_API_KEY_2", "NEW_KEY"].map(|variable| {
+        let api_key = format!("os.environ/{variable}");
+        json!({"litellm_params": {"model": "deepseek/m", "api_key": api_key}})
+    });
+    cli.ok("set n NEW_KEY deepseek-staging --string --secret -e staging");
+    cli.pipe("set n model/chat - -e staging", &json!(model).to_string()).ok();
+
+    let plan = cli.json(&format!("{PROMOTE} --dry-run"))["notices"].to_string();
+    for phrase in [
+        "needs the secret NEW_KEY",
+        "sends MODEL_CHAT_API_KEY to deepseek",
+        "sends MODEL_CHAT_API_KEY_2 to deepseek",
+    ] {
+        assert_eq!(plan.matches(phrase).count(), 1, "{phrase}: {plan}");
+    }
+}

@@ -11,7 +11,7 @@ use llm_config_domain::{
 use llm_config_replica::View;
 use llm_config_values::json::same_text;
 
-use super::notices::{self, Notice, NoticeKind, Topic};
+use super::notices::{self, Finding, Notice, NoticeKind};
 use super::requests::{Intent, WriteOptions};
 use super::{can_read, promote, revert, rollback, stale};
 use crate::approvals::advisory;
@@ -128,12 +128,27 @@ impl Draft {
 
     /// Adds a notice, unless its key has one about the same topic. A proposal already has its author's.
     pub(super) fn note_once(&mut self, notices: Vec<Notice>) {
-        let subject = |notice: &Notice| {
-            let key = notice.address.as_ref().map(|at| (at.namespace.clone(), at.key.clone()));
-            (key, notice.topic.map(Topic::as_str))
-        };
-        let mut known = BTreeSet::from_iter(self.notices.iter().map(subject));
-        self.notices.extend(notices.into_iter().filter(|notice| known.insert(subject(notice))));
+        let mut known = BTreeSet::from_iter(self.notices.iter().map(Notice::subject));
+        self.notices.extend(notices.into_iter().filter(|notice| known.insert(notice.subject())));
+    }
+
+    /// Adds each finding, unless a notice about the same key and topic already mentions it. That notice
+    /// can come from a promotion's conflict, a proposal's author or another environment.
+    pub(super) fn note_each(&mut self, findings: Vec<Finding>) {
+        if findings.is_empty() {
+            return;
+        }
+        let mut texts = BTreeMap::<_, String>::new();
+        for notice in &self.notices {
+            texts.entry(notice.subject()).or_default().push_str(&notice.message);
+        }
+        for Finding { notice, phrase } in findings {
+            let text = texts.entry(notice.subject()).or_default();
+            if !text.contains(&phrase) {
+                text.push_str(&notice.message);
+                self.notices.push(notice);
+            }
+        }
     }
 
     pub(super) fn add_comment(&mut self, requested: &str) {

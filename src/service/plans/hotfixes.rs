@@ -3,7 +3,7 @@
 //! A bypass skips the usual path, such as staging or a file in Git. That path therefore still has the
 //! earlier value, and its next use would undo the fix without anyone noticing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use llm_config_domain::effects::{Effect, Point, version_at};
 use llm_config_domain::rollouts::rollout;
@@ -13,20 +13,19 @@ use llm_config_values::json::same_text;
 
 use super::can_read;
 use super::draft::{Draft, has_same_value, plaintext};
-use super::notices::{Notice, NoticeKind, Topic, attribution};
+use super::notices::{Finding, NoticeKind, Topic, attribution};
 use super::origins;
 use crate::error::Result;
 
-/// Returns one warning for each replaced hotfix that the draft doesn't mention yet. `effects` must be
-/// limited to what the caller can read.
-pub(super) fn notices(
+/// Returns a warning for each replaced hotfix. `effects` must be limited to what the caller can read.
+pub(super) fn findings(
     view: &View,
     permissions: &Permissions,
     draft: &Draft,
     effects: &[Effect],
     written: &BTreeSet<&Address>,
-) -> Result<Vec<Notice>> {
-    let mut replaced = Vec::new();
+) -> Result<Vec<Finding>> {
+    let mut findings = Vec::new();
     for effect in effects {
         if !changes_value(effect) {
             continue;
@@ -42,7 +41,7 @@ pub(super) fn notices(
                     _ if is_written => "deletes",
                     _ => "overrides",
                 };
-                replaced.push((origins::describe_replacement(verb, &fix), fix));
+                findings.push(warning(&fix, origins::describe_replacement(verb, &fix)));
             }
         }
         for address in refilled(effect, written) {
@@ -51,11 +50,11 @@ pub(super) fn notices(
             {
                 let environment = address.environment;
                 let message = format!("was deleted from {environment} {}", attribution(&deletion));
-                replaced.push((format!("{message}, and this sets it again"), deletion));
+                findings.push(warning(&deletion, format!("{message}, and this sets it again")));
             }
         }
     }
-    Ok(new_warnings(&draft.notices, replaced))
+    Ok(findings)
 }
 
 /// Returns the entries whose deletion the effect would undo, if they were deleted.
@@ -74,25 +73,9 @@ fn refilled(effect: &Effect, written: &BTreeSet<&Address>) -> BTreeSet<Address> 
     environments.into_iter().map(address).collect()
 }
 
-/// Leaves out the fixes that a promotion's conflict, a proposal's author or an earlier effect has
-/// mentioned. A proposal only stores the text of its notices, so the attribution identifies a fix.
-fn new_warnings(known: &[Notice], replaced: Vec<(String, Entry)>) -> Vec<Notice> {
-    let subject = |address: &Address| (address.namespace.clone(), address.key.clone());
-    let mut texts = BTreeMap::<_, String>::new();
-    for notice in known.iter().filter(|notice| notice.topic == Some(Topic::Override)) {
-        if let Some(address) = &notice.address {
-            texts.entry(subject(address)).or_default().push_str(&notice.message);
-        }
-    }
-    let mut warnings = Vec::new();
-    for (message, fix) in replaced {
-        let text = texts.entry(subject(&fix.address)).or_default();
-        if !text.contains(&attribution(&fix)) {
-            text.push_str(&message);
-            warnings.push(NoticeKind::Warning.at(&fix.address, message).about(Topic::Override));
-        }
-    }
-    warnings
+fn warning(fix: &Entry, message: String) -> Finding {
+    let notice = NoticeKind::Warning.at(&fix.address, message).about(Topic::Override);
+    Finding { notice, phrase: attribution(fix) }
 }
 
 /// A rollout counts when it starts, because a timer can take all of its other steps.

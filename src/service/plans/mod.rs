@@ -210,11 +210,11 @@ impl Service {
         }
         let effects = readable_effects(effects, &permissions);
         let kind = if draft.allows_conflicts { NoticeKind::Conflict } else { NoticeKind::Warning };
-        let moved = providers::notices(view, &state, &permissions, &effects, kind, draft.origin)?;
-        draft.note_once(moved);
+        let moved = providers::findings(view, &state, &permissions, &effects, kind, draft.origin)?;
+        draft.note_each(moved);
         let written = BTreeSet::from_iter(versions.iter().map(|version| &version.address));
-        let hotfixes = hotfixes::notices(view, &permissions, draft, &effects, &written)?;
-        draft.notices.extend(hotfixes);
+        let hotfixes = hotfixes::findings(view, &permissions, draft, &effects, &written)?;
+        draft.note_each(hotfixes);
 
         let mut plan = Plan {
             writes: state.writes(&versions)?,

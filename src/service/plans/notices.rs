@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use llm_config_domain::{Action, Address, Entry, Environment, Permissions};
+use llm_config_domain::{Action, Address, Entry, Environment, Key, Namespace, Permissions};
 
 use crate::approvals::author_plan::{AuthorPlan, StoredNotice};
 use crate::approvals::stored::Change;
@@ -36,6 +36,13 @@ pub struct Notice {
     /// The environments that the message describes, besides that of `address`. A proposal's reviewer
     /// sees its author's notice only if they can read all of them.
     pub(super) sources: Vec<Environment>,
+}
+
+/// One of several notices that a key can have about the same topic.
+pub(super) struct Finding {
+    pub(super) notice: Notice,
+    /// The part of the message that identifies the finding. A proposal only stores its notices' text.
+    pub(super) phrase: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,6 +156,12 @@ impl Notice {
     pub(super) fn describing(mut self, environment: Environment) -> Self {
         self.sources.push(environment);
         self
+    }
+
+    /// Returns the key and the topic, which are the same for a notice in any environment.
+    pub(super) fn subject(&self) -> (Option<(Namespace, Key)>, Option<&'static str>) {
+        let key = self.address.as_ref().map(|at| (at.namespace.clone(), at.key.clone()));
+        (key, self.topic.map(Topic::as_str))
     }
 }
 

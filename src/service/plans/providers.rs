@@ -10,7 +10,7 @@ use llm_config_values::providers::{self, Reference};
 
 use super::can_read;
 use super::draft::plaintext;
-use super::notices::{Notice, NoticeKind, Topic};
+use super::notices::{Finding, NoticeKind, Topic};
 use crate::error::Result;
 
 pub(super) fn references(model: Option<&Entry>) -> Vec<Reference> {
@@ -23,17 +23,17 @@ pub(super) fn secret_address(model: &Address, reference: &Reference) -> Option<A
 }
 
 /// Returns a notice of this `kind` for each reference that moves. `state` precedes the `effects`.
-pub(super) fn notices(
+pub(super) fn findings(
     view: &View,
     state: &State<'_, View>,
     permissions: &Permissions,
     effects: &[Effect],
     kind: NoticeKind,
     origin: ValueOrigin,
-) -> Result<Vec<Notice>> {
+) -> Result<Vec<Finding>> {
     let replaced_secrets: BTreeSet<_> =
         effects.iter().filter(|effect| effect.is_secret).flat_map(addresses).collect();
-    let mut notices = Vec::new();
+    let mut findings = Vec::new();
     for effect in effects {
         let current = references(effect.before.entry.as_deref());
         for new in references(effect.after.entry.as_deref()) {
@@ -63,14 +63,12 @@ pub(super) fn notices(
                 if let Some(owner) = known.iter().find(|old| old.variable == new.variable)
                     && !known.iter().any(is_same)
                 {
-                    notices.push(
-                        kind.at(&model, describe(&model, owner, &new)).about(Topic::Provider),
-                    );
+                    findings.push(describe(kind, &model, owner, &new));
                 }
             }
         }
     }
-    Ok(notices)
+    Ok(findings)
 }
 
 /// Returns whether a model before `latest` was served with this version of `secret`, and had a
@@ -108,14 +106,16 @@ fn addresses(effect: &Effect) -> impl Iterator<Item = Address> {
     })
 }
 
-fn describe(model: &Address, owner: &Reference, new: &Reference) -> String {
+fn describe(kind: NoticeKind, model: &Address, owner: &Reference, new: &Reference) -> Finding {
     let recipient = if owner.provider.name == new.provider.name {
         "another `api_base`"
     } else {
         &new.provider.name
     };
-    format!(
-        "sends {} to {recipient}, but in {} that secret is the key for {}; store the new key under another name",
-        new.variable, model.environment, owner.provider.name
-    )
+    let phrase = format!("sends {} to {recipient},", new.variable);
+    let message = format!(
+        "{phrase} but in {} that secret is the key for {}; store the new key under another name",
+        model.environment, owner.provider.name
+    );
+    Finding { notice: kind.at(model, message).about(Topic::Provider), phrase }
 }
