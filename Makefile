@@ -404,7 +404,7 @@ sim-test: ## test the simulated storage engine and check that injected bugs are 
 ##@ Long deployment tests
 
 .PHONY: kubernetes-e2e
-kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (30 minutes; requires root). SCENARIOS='scale drain'
+kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (an hour; requires root). SCENARIOS='scale drain'
 	@cluster/test/e2e/run $(SCENARIOS)
 
 .PHONY: docker-test
