@@ -5,6 +5,8 @@
 
 Readers agree:
   model: [1]
+  tests:
+    - src/service/watch/tests/mod.rs::first_bookmark_covers_a_change_that_is_being_published
 
 A protected environment changes only:
   model: [2]

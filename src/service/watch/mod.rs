@@ -281,7 +281,13 @@ impl WatchHub {
         from: WatchFrom,
     ) -> Result<Watcher> {
         let next = match from {
-            WatchFrom::Now | WatchFrom::Revision(0) => log.revision()?.saturating_add(1),
+            WatchFrom::Now | WatchFrom::Revision(0) => {
+                let stored_revision = log.revision()?;
+                // Clients load their state at the first bookmark, which never exceeds the head. With
+                // an older head, a stored change would be in neither that state nor the stream.
+                self.reached(stored_revision).await;
+                stored_revision.saturating_add(1)
+            }
             WatchFrom::Revision(revision) => revision,
             WatchFrom::After(revision) => revision.saturating_add(1),
         };

@@ -142,6 +142,25 @@ async fn starts_with_bookmark() {
 }
 
 #[tokio::test]
+async fn first_bookmark_covers_a_change_that_is_being_published() {
+    for from in [WatchFrom::Now, WatchFrom::Revision(0)] {
+        let fixture = Fixture::at_revision(3);
+        let changes = vec![change(4, "app", "k")];
+        fixture.store(4, changes.clone());
+        let open = async {
+            let mut watcher = fixture.watch_all(from).await.unwrap();
+            let first = next(&mut watcher).await;
+            (watcher, first)
+        };
+        let publish = async { fixture.hub.publish(4, &changes) };
+        let ((mut watcher, first), ()) = tokio::join!(biased; open, publish);
+        assert_eq!((first.revision, first.changes.len()), (4, 0));
+        fixture.apply_all(5..=5);
+        assert_eq!(revisions(&mut watcher, 1).await, [5]);
+    }
+}
+
+#[tokio::test]
 async fn survives_election_but_fails_when_stale() {
     let fixture = Fixture::new(limits());
     *fixture.log.staleness.lock() = Duration::from_millis(2500);
