@@ -292,7 +292,8 @@ impl Runner<'_> {
         let mut work = {
             let _inside = self.runtime.enter();
             let (config, targets) = (self.config, &self.lab.targets);
-            Work::start(&config.workloads, &self.recorder, targets, config.seed)
+            let has_older_nodes = config.previous_server.is_some();
+            Work::start(&config.workloads, &self.recorder, targets, config.seed, has_older_nodes)
         };
         self.warm_up()?;
         self.observer.sample(&self.lab, OBSERVE_INTERVAL);

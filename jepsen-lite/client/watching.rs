@@ -16,6 +16,8 @@ use crate::lab::{Target, Targets};
 const SILENCE_MAX: Duration = Duration::from_secs(13);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Short enough that some watches open while their node is applying a write.
+const REOPEN_DELAY: Duration = Duration::from_millis(10);
 /// Streams are reopened at this interval, so that resumption is tested even without faults.
 const STREAM_MAX: Duration = Duration::from_secs(6);
 /// How far past the current revision a future watch starts.
@@ -72,8 +74,24 @@ impl Watcher {
             self.watch = self.client.recorder.process();
             self.delivered_revision = self.client.recorder.revision() + AHEAD;
             let target = choose(&self.client.targets());
-            self.watch_node(target, &mut until).await;
+            self.watch_node(target, Some(self.delivered_revision + 1), &mut until).await;
             sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Repeatedly opens watches without a start revision, as live configs do, until `until` provides
+    /// the final revision.
+    pub async fn watch_new_changes(
+        mut self,
+        mut choose: impl FnMut(&[Target]) -> Target,
+        mut until: tokio::sync::watch::Receiver<Option<u64>>,
+    ) {
+        while until.borrow_and_update().is_none() {
+            self.watch = self.client.recorder.process();
+            self.delivered_revision = 0;
+            let target = choose(&self.client.targets());
+            self.watch_node(target, None, &mut until).await;
+            sleep(REOPEN_DELAY).await;
         }
     }
 
@@ -97,20 +115,22 @@ impl Watcher {
                 }
             }
             let target = choose(&self.client.targets());
-            self.watch_node(target, &mut until).await;
+            self.watch_node(target, Some(self.delivered_revision + 1), &mut until).await;
             sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Reads from one node until the stream breaks or the final revision is delivered.
+    /// Reads from one node until the stream breaks or the final revision is delivered. Without
+    /// `from_revision`, also stops at the first change, which shows any gap after the first bookmark.
     async fn watch_node(
         &mut self,
         target: Target,
+        from_revision: Option<u64>,
         until: &mut tokio::sync::watch::Receiver<Option<u64>>,
     ) {
         let invoked = self.client.recorder.now();
         let Ok(channel) = self.client.channel(target).await else { return };
-        let from = self.delivered_revision + 1;
+        let from = from_revision.unwrap_or(0);
         let request = v1::WatchRequest {
             namespace: self.scope.prefix.trim_end_matches('/').to_owned(),
             environment: self.scope.environment.clone().unwrap_or_default(),
@@ -128,11 +148,7 @@ impl Watcher {
                 return;
             }
         };
-        let call = Call::WatchOpen {
-            watch: self.watch,
-            scope: self.scope.clone(),
-            from_revision: Some(from),
-        };
+        let call = Call::WatchOpen { watch: self.watch, scope: self.scope.clone(), from_revision };
         self.record(target.id, call, invoked, None, None);
         let mut stream = stream.into_inner();
         let mut silent_until = Instant::now() + SILENCE_MAX;
@@ -167,6 +183,7 @@ impl Watcher {
                 }
             };
             silent_until = Instant::now() + SILENCE_MAX;
+            let has_changes = !message.events.is_empty();
             let Ok(mut reply) = events(message) else { return };
             self.client.recorder.vault().redact(&mut reply, false);
             if let Reply::Events { revision, .. } = &reply {
@@ -174,6 +191,9 @@ impl Watcher {
             }
             let call = Call::WatchBatch { watch: self.watch };
             self.record(target.id, call, invoked, Some(reply), None);
+            if from_revision.is_none() && has_changes {
+                return;
+            }
         }
     }
 

@@ -224,6 +224,7 @@ impl Work {
         recorder: &Arc<Recorder>,
         targets: &Targets,
         seed: u64,
+        has_older_nodes: bool,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (recorder, targets) = (recorder.clone(), targets.clone());
@@ -250,6 +251,10 @@ impl Work {
         }
         if workloads.contains(&Workload::Watch) {
             work.watch(workloads, &context, &mut seeds);
+            // Releases before 0.6 can skip a change after the first bookmark of such a watch.
+            if !has_older_nodes {
+                work.watch_new_changes(&context, &mut seeds);
+            }
         }
         work
     }
@@ -273,6 +278,14 @@ impl Work {
         let mut rng = StdRng::seed_from_u64(seeds.random());
         let choose = move |targets: &[Target]| choose(targets, &mut rng);
         self.watchers.spawn(ahead.watch_future(choose, self.until.subscribe()));
+    }
+
+    fn watch_new_changes(&mut self, context: &WorkerContext, seeds: &mut StdRng) {
+        let (recorder, targets) = (context.recorder.clone(), context.targets.clone());
+        let watcher = Watcher::new(recorder, targets, Workload::Register.scope());
+        let mut rng = StdRng::seed_from_u64(seeds.random());
+        let choose = move |targets: &[Target]| choose(targets, &mut rng);
+        self.watchers.spawn(watcher.watch_new_changes(choose, self.until.subscribe()));
     }
 
     pub async fn stop(&mut self, timeout: Duration) -> anyhow::Result<()> {
