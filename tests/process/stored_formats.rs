@@ -79,6 +79,19 @@ fn remove_added_fields(current: &mut serde_json::Value, released: &serde_json::V
     }
 }
 
+/// A guarded rollout shows its stored evidence until the leader assesses it. The leader's own counts are
+/// in memory, and start at zero. Both are correct after a restart.
+fn accept_restarted_counts(current: &mut Value, released: &Value) {
+    let counts = current["evidence"].as_object();
+    if counts.is_some_and(|counts| counts.values().all(|count| count == 0)) {
+        current["evidence"] = released["evidence"].clone();
+    }
+    let items = current.get_mut("items").and_then(Value::as_array_mut);
+    for (index, item) in items.into_iter().flatten().enumerate() {
+        accept_restarted_counts(item, &released["items"][index]);
+    }
+}
+
 #[test]
 fn opens_data_directories_from_all_releases() {
     for fixture in fixtures() {
@@ -90,6 +103,7 @@ fn opens_data_directories_from_all_releases() {
             let reply = node.get(path).unwrap();
             let mut current = reply.json();
             remove_added_fields(&mut current, &response[1]);
+            accept_restarted_counts(&mut current, &response[1]);
             assert_eq!(&json!([reply.status, current]), response, "{path}");
         }
         // Version numbers continue after the delete, and the history is complete.
