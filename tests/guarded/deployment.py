@@ -171,5 +171,7 @@ def deployed(language: str, directory: Path) -> Iterator[Deployment]:
         stack.callback(setattr, traffic, "is_running", False)
         for _ in range(PROCESSES):
             deployment.scale_up()
-        until(lambda: traffic.served > REQUESTS_PER_SECOND * 2, "every process has served a user")
+        # The first process has been serving requests while the others started.
+        served = traffic.served
+        until(lambda: traffic.served > served + REQUESTS_PER_SECOND * 2, "every process has served a user")
         yield deployment
