@@ -217,6 +217,7 @@ class Machine(RuleBasedStateMachine):
         options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
+        options += [self.unblock] * 2 * bool(state.blocked)
         options += [self.rerun_pipeline, self.repeat_and_roll_back, self.redeploy_and_revert] * has_origins()
         options += [self.write_large_transaction, self.ship_releases, self.hotfix, self.hotfix] * is_after_0_5()
         options += [self.review_with_checks] * can_forget_checks()
@@ -661,10 +662,13 @@ class Machine(RuleBasedStateMachine):
         elif kind is a.Schema:
             self.perform(a.Schema(namespace, None if namespace in self.state.maximums else 1000))
         elif kind is a.Block:
-            user = self.pick([*PEOPLE, *sorted(self.state.blocked) * 3])
+            user = self.pick(PEOPLE)
             self.perform(a.Unblock(user) if user in self.state.blocked else a.Block(user))
         else:
             self.perform(a.Backup())
+
+    def unblock(self) -> None:
+        self.perform(a.Unblock(self.pick(sorted(self.state.blocked))))
 
     def reapply_access(self) -> None:
         """Puts unchanged schemas, policies, a role and a binding while a secret proposal awaits its last approval."""
