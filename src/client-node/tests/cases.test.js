@@ -248,12 +248,14 @@ function commands(nodes, directory, { confirmsLoad }) {
       const listClients = async (namespace = "n") => (await fetch(url + namespace, { headers })).json();
       it.cli = (...args) => {
         const env = { LLM_CONFIG_ENDPOINTS: real.endpoints[0], LLM_CONFIG_TOKEN: token, XDG_CONFIG_HOME: directory };
-        const { status, stdout, stderr } = spawnSync(cli(), args, { env, encoding: "utf8" });
+        const { status, stdout, stderr } = spawnSync(cli(), ["--timeout=60", ...args], { env, encoding: "utf8" });
         return { exitCode: status, stdout, stderr };
       };
       it.connectAs = (role) => {
         const { stdout } = it.cli("token", "create", role, "--role", role, "--output", "json");
-        it.client = connect(JSON.parse(stdout).token);
+        const created = JSON.parse(stdout);
+        it.client = connect(created.token);
+        return created.id;
       };
       it.clients = async (namespace) => (await listClients(namespace)).items;
       it.lockedOut = async (namespace) => (await listClients(namespace)).locked_out;

@@ -390,9 +390,11 @@ class Case:
         options = {"timeout": 60, "discovery_interval": DISCOVERY_OFF_INTERVAL}
         self._real_options = {"endpoints": [proxy.address], **options}
 
-    def connect_as(self, role: str) -> None:
-        token = self.cli("token", "create", role, "--role", role)["stdout"].strip()
-        self.connect(**self._real_options, token=token)
+    def connect_as(self, role: str) -> str:
+        result = self.cli("token", "create", role, "--role", role, "--output", "json")
+        created = json.loads(result["stdout"])
+        self.connect(**self._real_options, token=created["token"])
+        return str(created["id"])
 
     def cli(self, *arguments: str) -> dict[str, Any]:
         env = {
@@ -401,7 +403,8 @@ class Case:
         }
         if self._real.token:
             env["LLM_CONFIG_TOKEN"] = self._real.token
-        done = subprocess.run([launcher.cli(), *arguments], env=env, capture_output=True, text=True)
+        command = [str(launcher.cli()), "--timeout=60", *arguments]
+        done = subprocess.run(command, env=env, capture_output=True, text=True)
         return {"exit_code": done.returncode, "stdout": done.stdout, "stderr": done.stderr}
 
     def nodes(self, **settings: Any) -> Cluster:

@@ -142,7 +142,10 @@ impl Runner {
                 self.session = self.real_node().connect(&self.recorder());
             }
             ("connect_as", "") => {
-                self.session = self.real_node().connect_as(&args.text(), &self.recorder());
+                let (session, token_id) =
+                    self.real_node().connect_as(&args.text(), &self.recorder());
+                self.session = session;
+                return Ok(token_id);
             }
             ("clients" | "locked_out", "") => {
                 return self.real_node().list(command, args.take()).await;

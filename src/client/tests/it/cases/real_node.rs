@@ -46,10 +46,11 @@ impl RealNode {
         self.connect_with(self.root_token, recorder)
     }
 
-    /// Connects with a new token, which is named after its role.
-    pub(super) fn connect_as(&self, role: &str, recorder: &str) -> Session {
-        let created = self.cli(&["token", "create", role, "--role", role]);
-        self.connect_with(created["stdout"].as_str().map(str::trim), recorder)
+    /// Connects with a new token, which is named after its role. Also returns the token's ID.
+    pub(super) fn connect_as(&self, role: &str, recorder: &str) -> (Session, Value) {
+        let result = self.cli(&["token", "create", role, "--role", role, "--output", "json"]);
+        let created: Value = serde_json::from_str(result["stdout"].as_str().unwrap()).unwrap();
+        (self.connect_with(created["token"].as_str(), recorder), created["id"].clone())
     }
 
     fn connect_with(&self, token: Option<&str>, recorder: &str) -> Session {
@@ -70,7 +71,12 @@ impl RealNode {
 
     pub(super) fn cli(&self, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Value {
         let token = self.root_token.map(|token| ("LLM_CONFIG_TOKEN", token));
-        let (exit_code, stdout, stderr) = finish(self.cluster.cli().envs(token).args(arguments));
+        let (exit_code, stdout, stderr) =
+            finish(self.cluster.cli().envs(token).arg("--timeout=60").args(arguments));
+        // A failed step only shows the fields that it compares.
+        if exit_code != Some(0) {
+            eprintln!("{}: {stderr}", std::thread::current().name().unwrap_or_default());
+        }
         json!({"exit_code": exit_code, "stdout": stdout, "stderr": stderr})
     }
 
