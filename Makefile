@@ -77,8 +77,8 @@ run: build ## start a local three-node cluster (Ctrl-C to stop)
 # The Rust and compatibility tests each saturate two CPUs, so concurrent tests would time out.
 .PHONY: test
 test: test-build ## run the Rust, Python, Node, isolation and compatibility tests
-	@status=0; .ci/stages 'rust-test doc-test count-test' || status=1; \
-		.ci/stages python-test 'node-test isolation-test' || status=1; \
+	@status=0; .ci/stages 'rust-test doc-test' || status=1; \
+		.ci/stages python-test 'node-test isolation-test python-libraries-test python-workers-test' || status=1; \
 		.ci/stages compat-test && exit $$status
 
 # Only build the binaries that tests start. nextest builds the suites that TEST_ARGS selects.
@@ -166,6 +166,14 @@ doc-test: deps
 python-test: build ## run the Python client's unit and integration tests
 	@.ci/python test
 
+.PHONY: python-libraries-test
+python-libraries-test: build ## test the Python client with LLM libraries
+	@.ci/python libraries
+
+.PHONY: python-workers-test
+python-workers-test: build ## test the Python client with Gunicorn, uvicorn, Celery and gevent
+	@.ci/python workers
+
 .PHONY: node-test
 node-test: build ## run the Node client's unit and integration tests, and test the examples
 	@.ci/node test
@@ -188,7 +196,7 @@ smoke-test: build ## run the README and documentation examples against temporary
 	@PATH="$(BIN):$$PATH" cluster/test/walk.sh
 
 .PHONY: model-short
-model-short: build ## run the reference model with fixed seeds (2 to 3 minutes)
+model-short: build ## run the reference model with fixed seeds (2 to 4 minutes)
 	@tests/model/run --seed 1 --sequences 4
 
 .PHONY: jepsen-short
@@ -248,7 +256,7 @@ verify-script:
 ##@ Slow tier (nightly, and before a release)
 
 # The stages run one at a time, because most of them are sensitive to load.
-SLOW_STAGES := verify-docs deny root-test compat-older-test console-test sim-short test-monitoring-short \
+SLOW_STAGES := verify-docs deny root-test compat-older-test console-test sim-short count-test test-monitoring-short \
 	integrations-test kubernetes-test debian-test docker-test-short kubernetes-e2e-short jepsen-replace guarded-test upgrade-test
 .PHONY: slow-test
 slow-test: test-build ## run all of the following stages (requires root and Docker)
@@ -280,6 +288,10 @@ sim-short: ## simulate 50 seeds and check that one replays identically
 	@$(SIM) build --quiet
 	@"$(CARGO_TARGET_DIR)/sim/debug/llm-config-sim" sweep --from 1 --seeds 50
 	@"$(CARGO_TARGET_DIR)/sim/debug/llm-config-sim" replay-check --seed 1
+
+.PHONY: count-test
+count-test: ## check the messages, fsyncs and allocations per write. UPDATE=1 records new counts
+	@$(SIM) run --quiet --profile count -- count $(if $(UPDATE),--update)
 
 .PHONY: test-monitoring-short
 test-monitoring-short: build ## run a subset of test-monitoring (under 3 minutes)
@@ -387,10 +399,6 @@ jepsen-bugs: lab seeded-server ## check that the fault injection suite detects i
 # The simulation is a separate workspace that reuses the root lock file.
 SIM := cp Cargo.lock jepsen-lite/sim/Cargo.lock && cd jepsen-lite/sim && \
 	CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)/sim" $(CARGO)
-
-.PHONY: count-test
-count-test: ## check the messages, fsyncs and allocations per write. UPDATE=1 records new counts
-	@$(SIM) run --quiet --profile count -- count $(if $(UPDATE),--update)
 
 .PHONY: sim
 sim: ## run the deterministic simulation. SIM_ARGS='sweep --from 1 --seeds 2000', 'run --seed 7', 'prove'
