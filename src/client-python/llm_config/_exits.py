@@ -97,6 +97,7 @@ def handle_sigterm() -> None:
     if not callable(current) and not (current == signal.SIG_DFL and _is_really_default()):
         _checked = current
         return
+    _gevent.load_resolver()
     handler = _Handler(current if callable(current) else None)
     with contextlib.suppress(ValueError):  # not the main thread
         signal.signal(signal.SIGTERM, handler)

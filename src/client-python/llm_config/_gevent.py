@@ -229,6 +229,17 @@ def _forward_record(record: logging.LogRecord) -> bool:
     return True
 
 
+def load_resolver() -> None:
+    """Imports the classes that gevent would otherwise import for its first DNS lookup.
+
+    A signal can interrupt an import. Other threads then can't import until the handler returns.
+    """
+    if _is_patched():
+        config = _gevent().config
+        for setting in ("resolver", "threadpool"):
+            getattr(config, setting)
+
+
 def run_in_os_threads(calls: Iterable[Callable[[], None]], deadline: float) -> None:
     """Runs calls concurrently, and blocks until the deadline. A hub can't switch to a greenlet."""
     original = partial(_original, "_thread") if _is_patched() else partial(getattr, _thread)
