@@ -55,11 +55,9 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     // Entries are buffered until the last event of their revision arrives.
     const changed: Entry[] = [];
     let isSynced = false;
-    // An erase is only signaled by a request for a report, which a disconnected watch misses.
     const checkErasures = () => this.#erasures.request(this.scope);
     for await (const { event: { entry, revision }, isLast, wantsReport } of this.openWatch(checkErasures)) {
       this.watchScope.check();
-      if (wantsReport) checkErasures();
       if (!isSynced) {
         await this.catchUp(revision);
         isSynced = true;

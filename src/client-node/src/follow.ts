@@ -183,12 +183,12 @@ export abstract class Syncer<V extends Status<any>> {
   /** Opens the watch before loading the state, so that no change is missed in between, even after a restore. */
   protected abstract watch(): Promise<void>;
 
-  protected openWatch(onConnect: () => void): Events {
+  protected openWatch(onPossibleErase: () => void): Events {
     const [{ attempt }, hasFailed] = [this.#refresher, this.#failures > 0];
     const request = {
       params: { namespace: this.view.namespace },
       headers: this.reporter?.headers,
-      onConnect,
+      onPossibleErase,
       // Don't retry forever, so that an outage shows up in `lastError` and doesn't stall `refresh`.
       get giveUp() {
         return hasFailed || attempt.hasWaiters ? "fail-fast" : "after-timeout";

@@ -27,8 +27,8 @@ export interface StreamRequest {
   readonly params: Params;
   readonly headers?: Headers | undefined;
   readonly fromRevision?: number | undefined;
-  /** Called for each new connection. */
-  readonly onConnect?: () => void;
+  /** An erase has no event. Nodes announce it by requesting a report, which a reconnect can miss. */
+  readonly onPossibleErase?: () => void;
   /**
    * When to give up on reconnecting after the first successful connection: never, after the
    * client's timeout, or as soon as every node has failed once (used when the outage has already
@@ -134,8 +134,8 @@ export async function* events(core: Core, request: StreamRequest, scope: Scope):
       openedAt = now();
       clusterId = await checkCluster(core, node, exchange, clusterId, scope);
       deadline = Infinity;
-      request.onConnect?.();
-      return yield* receive(core, node, exchange, progress, headers);
+      request.onPossibleErase?.();
+      return yield* receive(core, node, exchange, request, progress, headers);
     } catch (error) {
       scope.check();
       if (error instanceof Broken) broken = error;
@@ -197,7 +197,14 @@ function responseError(core: Core, node: Node, response: HttpResponse, headers: 
   return new Broken(failure.reason, noAlternative ? failure.afterMs : Math.min(failure.afterMs, 1000));
 }
 
-async function* receive(core: Core, node: Node, exchange: Exchange, progress: Progress, sent: Headers): Events {
+async function* receive(
+  core: Core,
+  node: Node,
+  exchange: Exchange,
+  request: StreamRequest,
+  progress: Progress,
+  sent: Headers,
+): Events {
   const parser = new Parser();
   // Servers that don't send a cluster ID also don't mark the last event of a revision.
   const marksLast = exchange.headers["x-config-cluster"] !== undefined;
@@ -210,9 +217,13 @@ async function* receive(core: Core, node: Node, exchange: Exchange, progress: Pr
     for (const received of parser.feed(chunk)) {
       if (received.event === "error") throw streamError(core, received, sent);
       const event = eventOf(received);
+      let wantsReport = false;
       // Even a bookmark that is dropped for its old revision can carry a signal.
       if (event?.kind === "bookmark") {
-        if (JSON.parse(received.data).members_changed === true) core.nodes.membersChanged(node);
+        const signals = JSON.parse(received.data);
+        if (signals.members_changed === true) core.nodes.membersChanged(node);
+        wantsReport = signals.report === true;
+        if (wantsReport) request.onPossibleErase?.();
         const due = core.nodes.nextDiscovery();
         if (due !== undefined && due !== scheduledAt) {
           scheduledAt = due;
@@ -222,7 +233,6 @@ async function* receive(core: Core, node: Node, exchange: Exchange, progress: Pr
       }
       if (event && progress.accept(event)) {
         core.observeRevision(event.revision);
-        const wantsReport = !event.entry && JSON.parse(received.data).report === true;
         // Event IDs have a leading zero, except for the last event of a revision.
         yield { event, wantsReport, isLast: marksLast ? /^[1-9]\d*$/.test(received.id) : undefined };
       }

@@ -14,7 +14,7 @@ import { gzipSync } from "node:zlib";
 import { Client, LiveTenants, Prompt, Txn, version } from "../dist/index.js";
 import { ExitHooks } from "../dist/exit.js";
 import { Schedule } from "../dist/schedule.js";
-import { Cluster, cut, problem, reply, silence, sumOutcomes } from "./fake.js";
+import { bookmark, Cluster, cut, problem, reply, silence, sumOutcomes } from "./fake.js";
 import { RealCluster } from "./real.js";
 import { isolated, isPortable, Writer } from "./shared-cluster.js";
 import { cli, KEY, LIMIT_MS, reaches, ROOT, settings, tempDir, test, text } from "./support.js";
@@ -84,6 +84,7 @@ function sse(event) {
   if (typeof event === "object") return JSON.stringify(event);
   const [kind, revision, key, id = revision] = event.split(" ");
   if (kind === "error") return `event: error\ndata: ${JSON.stringify({ code: revision, retryable: !!key })}\n\n`;
+  if (kind === "report") return bookmark(Number(revision), true);
   const entry = key && { namespace: "n", key, env: "base", value: 1, version: 1, deleted: kind === "delete" };
   const data = JSON.stringify({ revision: Number(revision), ...entry });
   return `${id === "none" ? "" : `id: ${id}\n`}event: ${kind}\ndata: ${data}\n\n`;
@@ -316,6 +317,7 @@ function commands(nodes, directory, { confirmsLoad }) {
       addFault(async (response) => {
         response.writeHead(200, { "content-type": "text/event-stream" });
         for (const piece of pieces) {
+          if (response.destroyed) return;
           response.write(piece);
           await sleep((duration * 1000) / pieces.length + 1);
         }

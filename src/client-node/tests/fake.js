@@ -35,7 +35,7 @@ export function sumOutcomes(reports, key) {
   return Object.fromEntries(names.map((name) => [name, sum(name)]));
 }
 
-function bookmark(revision, report = undefined) {
+export function bookmark(revision, report = undefined) {
   return `id: ${revision}\nevent: bookmark\ndata: ${JSON.stringify({ revision, report })}\n\n`;
 }
 

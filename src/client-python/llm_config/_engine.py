@@ -131,12 +131,9 @@ class Engine(Updater[V]):
     async def _watch(self) -> None:
         changes: Changes = {}
         is_synced = False
-        async with self._open_watch() as watch:
+        async with self._open_watch(self._request_full_erase_check) as watch:
             async for event in watch:
                 entry = event.entry
-                # An erase has no event. It causes such a bookmark, which a reconnect can miss.
-                if event._report or not is_synced:
-                    self._request_erase_check(self._view._renders.replaced.all())
                 if not is_synced:
                     # Catching up would skip a withheld secret that hasn't changed.
                     read = self._load if self._missing_secrets() else self._catch_up
@@ -294,6 +291,9 @@ class Engine(Updater[V]):
         """A crash only counts if the cluster already knows that this process has the candidate."""
         if self._reporter is not None and any(item.rollout_guarded for item in _items_in(changes)):
             self._reporter.problem_found()
+
+    def _request_full_erase_check(self) -> None:
+        self._request_erase_check(self._view._renders.replaced.all())
 
     def _request_erase_check(self, versions: set[tuple[Address, int]]) -> None:
         if versions:

@@ -330,7 +330,7 @@ class Updater(Generic[V]):
         """Opens the watch before reading the state, so no change is missed, even after a restore."""
         raise NotImplementedError
 
-    def _open_watch(self) -> AsyncWatch:
+    def _open_watch(self, on_possible_erase: Callable[[], None]) -> AsyncWatch:
         fail_fast = self._failures > 0 or self._is_refreshing()
         # Don't retry forever, so that an outage shows up in `last_error`.
         request = WatchRequest(
@@ -339,6 +339,7 @@ class Updater(Generic[V]):
             retry_forever=False,
             fail_fast=fail_fast,
             headers=self._identity(),
+            on_possible_erase=on_possible_erase,
         )
         return AsyncWatch(self.client, request)
 

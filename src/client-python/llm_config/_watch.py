@@ -9,7 +9,7 @@ of a revision, the whole revision is requested again and events are deduplicated
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, field
 from typing import Union
 from urllib.parse import urlencode
@@ -112,6 +112,8 @@ class WatchRequest:
     fail_fast: bool = False
     """Whether to fail after one attempt per node, until a stream has made progress."""
     headers: Mapping[str, str] = field(default_factory=dict)
+    on_possible_erase: Callable[[], None] = lambda: None
+    """An erase has no event. Nodes announce it by requesting a report, which a reconnect can miss."""
 
 
 class Progress:
@@ -208,6 +210,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
             try:
                 initial_cluster = yield from _same_cluster(core, node, reply, initial_cluster)
                 deadline = None
+                request.on_possible_erase()
                 # Older releases don't report a cluster ID or mark the last event of a revision.
                 marks_last = "x-config-cluster" in reply.headers
                 yield from _stream(core, node, request, progress, token, marks_last)
@@ -344,6 +347,8 @@ def _stream(
             if event.entry is None:
                 if event._members_changed:
                     core.nodes.members_changed(node)
+                if event._report:
+                    request.on_possible_erase()
                 due = core.nodes.next_discovery()
                 if due is not None and due != scheduled_at:
                     scheduled_at = due

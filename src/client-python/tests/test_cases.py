@@ -129,12 +129,17 @@ def matches(expected: Any, actual: Any, bound: dict[str, Any]) -> bool:
 
 
 def sse(event: Any) -> str:
-    """Encodes `KIND REVISION [KEY [ID]]` or `error CODE [retryable]`. An object is sent as JSON."""
+    """Encodes `KIND REVISION [KEY [ID]]` or `error CODE [retryable]`. An object is sent as JSON.
+
+    The kind `report` is a bookmark that requests a report.
+    """
     if isinstance(event, dict):
         return json.dumps(event)
     kind, revision, *rest = event.split()
     if kind == "error":
         return f"event: error\ndata: {json.dumps({'code': revision, 'retryable': bool(rest)})}\n\n"
+    if kind == "report":
+        return fake.bookmark(int(revision), request_report=True).decode()
     data: dict[str, Any] = {"revision": int(revision)}
     if rest:
         data |= {"namespace": "n", "key": rest[0], "env": "base", "value": 1, "version": 1}
