@@ -55,9 +55,12 @@ def test_exit_sends_last_report(deployment: Deployment, command: list[str]) -> N
 
 
 @both_modes
-def test_sigterm_sends_last_report(deployment: Deployment, command: list[str]) -> None:
+@pytest.mark.parametrize("scenario", ["track_and_terminate", "track_and_terminate_during_import"])
+def test_sigterm_sends_last_report(
+    deployment: Deployment, command: list[str], scenario: str
+) -> None:
     deployment.start_guarded_rollout()
-    process = deployment.start(*command, "track_and_terminate")
+    process = deployment.start(*command, scenario)
     assert process.child is not None
     assert process.child.wait(TIMEOUT) == -signal.SIGTERM
     assert (process.log.read_text(), deployment.client_states()) == ("", [])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import importlib
 import os
 import signal
 import socket
@@ -308,6 +309,22 @@ def track_and_terminate() -> None:
     # Under gevent, the signal arrives while the hub is running.
     subprocess.Popen(["sh", "-c", f"kill {os.getpid()}"])
     time.sleep(TIMEOUT)
+
+
+def track_and_terminate_during_import() -> None:
+    class Finder:
+        """Python calls a finder with the import lock held, which blocks imports in other threads."""
+
+        def find_spec(self, name: str, *_: object) -> None:
+            if name == "slow_module":
+                os.kill(os.getpid(), signal.SIGTERM)
+                time.sleep(TIMEOUT)
+
+    live = new_config().start()
+    with live.track("limit", "ada") as snapshot:
+        assert snapshot.values["limit"] == 2
+    sys.meta_path.insert(0, Finder())
+    importlib.import_module("slow_module")
 
 
 def fail_to_render(freeze_node: bool = False) -> LiveConfig[Any]:
