@@ -254,9 +254,7 @@ function commands(nodes, directory, { confirmsLoad }) {
       };
       it.connectAs = (role) => {
         const { stdout } = it.cli("token", "create", role, "--role", role, "--output", "json");
-        const created = JSON.parse(stdout);
-        it.client = connect(created.token);
-        return created.id;
+        it.client = connect(JSON.parse(stdout).token);
       };
       it.clients = async (namespace) => (await listClients(namespace)).items;
       it.lockedOut = async (namespace) => (await listClients(namespace)).locked_out;

@@ -395,11 +395,9 @@ class Case:
         options = {"timeout": 60, "discovery_interval": DISCOVERY_OFF_INTERVAL}
         self._real_options = {"endpoints": [proxy.address], **options}
 
-    def connect_as(self, role: str) -> str:
-        result = self.cli("token", "create", role, "--role", role, "--output", "json")
-        created = json.loads(result["stdout"])
-        self.connect(**self._real_options, token=created["token"])
-        return str(created["id"])
+    def connect_as(self, role: str) -> None:
+        token = self.cli("token", "create", role, "--role", role)["stdout"].strip()
+        self.connect(**self._real_options, token=token)
 
     def cli(self, *arguments: str) -> dict[str, Any]:
         env = {

@@ -142,10 +142,7 @@ impl Runner {
                 self.session = self.real_node().connect(&self.recorder());
             }
             ("connect_as", "") => {
-                let (session, token_id) =
-                    self.real_node().connect_as(&args.text(), &self.recorder());
-                self.session = session;
-                return Ok(token_id);
+                self.session = self.real_node().connect_as(&args.text(), &self.recorder());
             }
             ("clients" | "locked_out", "") => {
                 return self.real_node().list(command, args.take()).await;

@@ -46,11 +46,10 @@ impl RealNode {
         self.connect_with(self.root_token, recorder)
     }
 
-    /// Connects with a new token, which is named after its role. Also returns the token's ID.
-    pub(super) fn connect_as(&self, role: &str, recorder: &str) -> (Session, Value) {
-        let result = self.cli(&["token", "create", role, "--role", role, "--output", "json"]);
-        let created: Value = serde_json::from_str(result["stdout"].as_str().unwrap()).unwrap();
-        (self.connect_with(created["token"].as_str(), recorder), created["id"].clone())
+    /// Connects with a new token, which is named after its role.
+    pub(super) fn connect_as(&self, role: &str, recorder: &str) -> Session {
+        let created = self.cli(&["token", "create", role, "--role", role]);
+        self.connect_with(created["stdout"].as_str().map(str::trim), recorder)
     }
 
     fn connect_with(&self, token: Option<&str>, recorder: &str) -> Session {
