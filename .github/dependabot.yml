@@ -15,3 +15,15 @@ updates:
   - package-ecosystem: github-actions
     directory: /
     schedule: { interval: monthly }
+    groups:
+      actions: { patterns: ["*"] }
+  - package-ecosystem: docker-compose
+    directory: /cluster
+    schedule: { interval: monthly }
+    ignore:
+      - dependency-name: llm-config-manager # built from this repository
+  - package-ecosystem: docker
+    directory: /cluster
+    schedule: { interval: monthly }
+    ignore:
+      - dependency-name: llm-config-manager

@@ -24,11 +24,11 @@ jobs:
     env:
       CARGO_TARGET_DIR: /var/cache/llm-config/target
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility test reads the last release
           persist-credentials: false
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: |
             /var/cache/llm-config

@@ -23,12 +23,12 @@ jobs:
       # stage, and the release checklist runs both.
       ALLOW_SKIPS: docker-test-short kubernetes-e2e-short
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the compatibility tests read every release
           persist-credentials: false
       - run: git config --global safe.directory '*'
-      - uses: mamba-org/setup-micromamba@v2 # installs the S3 server for debian-test
+      - uses: mamba-org/setup-micromamba@v3 # installs the S3 server for debian-test
         with:
           init-shell: none
       - run: make slow-test
@@ -41,11 +41,11 @@ jobs:
     env:
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - uses: mamba-org/setup-micromamba@v2 # installs the S3 server
+      - uses: mamba-org/setup-micromamba@v3 # installs the S3 server
         with:
           init-shell: none
       # The tests need root, and sudo resets the variables that locate Rust and micromamba.

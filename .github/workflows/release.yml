@@ -9,7 +9,22 @@ permissions:
   contents: read
 
 jobs:
+  # Fails if a crate in Cargo.lock has an advisory, or if the RustSec database can't be fetched.
+  dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - uses: mamba-org/setup-micromamba@v3 # installs cargo-deny
+        with:
+          init-shell: none
+      - run: make deny
+
   packages:
+    needs: dependencies
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # Build on Debian 12 so that the binaries run with its glibc. The image test uses the host's
@@ -21,12 +36,12 @@ jobs:
     env:
       CARGO_TARGET_DIR: /var/cache/llm-config/target
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the package version depends on the tags
           persist-credentials: false
       - run: git config --global safe.directory '*' && .ci/deps iproute2
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Check that the image can be built and tested, before the long build
@@ -36,17 +51,18 @@ jobs:
           version=$("$CARGO_TARGET_DIR/release/llm-config" --version | cut -d ' ' -f 2)
           tar -C "$CARGO_TARGET_DIR" -cf "llm-config-manager-$version.tar" packages
           cp "$CARGO_TARGET_DIR"/packages/*-linux-*.tar.gz .
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: llm-config-manager-*.tar*
           if-no-files-found: error
 
   binaries:
+    needs: dependencies
     strategy:
       matrix:
         include:
-          - { runner: macos-15, platform: macos-aarch64 }
+          - { runner: macos-26, platform: macos-aarch64 }
           - { runner: ubuntu-24.04-arm, platform: linux-aarch64, image: "rust:1.95.0-bookworm" }
     runs-on: ${{ matrix.runner }}
     container: ${{ matrix.image }}
@@ -54,7 +70,7 @@ jobs:
     env:
       CARGO_TARGET_DIR: /tmp/llm-config/target
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
@@ -70,7 +86,7 @@ jobs:
           cluster/package/check tests/fixtures
           version=$(llm-config --version | cut -d ' ' -f 2)
           tar -czf "llm-config-manager-$version-${{ matrix.platform }}.tar.gz" llm-config-manager
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.platform }}
           path: llm-config-manager-*.tar.gz
@@ -84,7 +100,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - run: sha256sum llm-config-manager-* >SHA256SUMS
