@@ -236,7 +236,7 @@ services:
     healthcheck: {disable: true}
 
   prometheus:
-    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
+    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.13.7}
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
@@ -260,7 +260,7 @@ services:
       start_period: 20s
 
   alertmanager:
-    image: ${ALERTMANAGER_IMAGE:-prom/alertmanager:v0.28.1}
+    image: ${ALERTMANAGER_IMAGE:-prom/alertmanager:v0.35.1}
     # The configuration is generated from the channel files (see
     # monitoring/alertmanager/configure.sh). Restart the service after changing them.
     entrypoint: ["/bin/sh", "-c"]
@@ -286,7 +286,7 @@ services:
       start_period: 20s
 
   grafana:
-    image: ${GRAFANA_IMAGE:-grafana/grafana:12.0.2}
+    image: ${GRAFANA_IMAGE:-grafana/grafana:12.4.18}
     restart: unless-stopped
     networks: [cluster]
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:3000:3000"]
