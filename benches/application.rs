@@ -24,6 +24,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Deserialize)]
 pub struct Settings {
     #[serde(rename = "key-0")]
+    #[expect(clippy::disallowed_types, reason = "this is the type that an application has")]
     number: Box<serde_json::value::RawValue>,
 }
 

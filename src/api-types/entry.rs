@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use llm_config_proto::v1;
 use llm_config_proto::v1::txn_op;
+use llm_config_values::json::RawValue;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use crate::{Json, document, non_empty, present, some, time};

@@ -6,7 +6,7 @@ use std::path::Path;
 use llm_config_values::credentials::credential_paths;
 use llm_config_values::{json, template};
 use serde_json::Value;
-use serde_json::value::RawValue;
+use llm_config_values::json::RawValue;
 
 use crate::args::FileFormat;
 use crate::formats::size::Layout;

@@ -192,6 +192,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "applications can ask for serde_json's RawValue")]
 mod tests {
     use std::collections::BTreeMap;
 

@@ -263,6 +263,7 @@ pub(crate) fn public_reason(reason: &str) -> &str {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "applications can ask for serde_json's RawValue")]
 mod tests {
     use super::*;
     use serde::Deserialize;

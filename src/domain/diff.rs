@@ -11,6 +11,10 @@ use crate::entry::Entry;
 use crate::query::MASK;
 use crate::sealed::Value;
 
+/// Every operation repeats its path, so a patch can be thousands of times as large as the values. A
+/// larger patch than this replaces the whole value instead.
+const PATCH_BYTES_MAX: usize = 4 << 20;
+
 /// Returns the patch that transforms the value of `from` into the value of `to`. Tombstones are
 /// treated as null and secrets as [`MASK`], so a changed secret is only detectable by its version.
 pub fn diff(from: &Entry, to: &Entry) -> String {
@@ -22,17 +26,26 @@ pub fn diff(from: &Entry, to: &Entry) -> String {
         [from, to].map(|entry| tree(entry).unwrap_or_else(|| Tree::Plain("null".to_owned())));
     let mut patch = Patch::default();
     patch.compare(&from, &to);
+    if patch.is_too_large() {
+        patch = Patch::default();
+        patch.push("replace", Some(&to));
+    }
     format!("[{}]", patch.operations.join(","))
 }
 
 #[derive(Default)]
 struct Patch {
     operations: Vec<String>,
+    operation_bytes: usize,
     /// The JSON Pointer of the values being compared.
     path: String,
 }
 
 impl Patch {
+    fn is_too_large(&self) -> bool {
+        self.operation_bytes > PATCH_BYTES_MAX
+    }
+
     fn compare(&mut self, from: &Tree, to: &Tree) {
         match (from, to) {
             (Tree::Object(_), Tree::Object(_)) => self.compare_objects(from, to),
@@ -64,6 +77,9 @@ impl Patch {
     }
 
     fn compare_child(&mut self, name: &str, from: Option<&Tree>, to: Option<&Tree>) {
+        if self.is_too_large() {
+            return;
+        }
         let parent_length = self.path.len();
         self.path.push('/');
         self.path.push_str(&name.replace('~', "~0").replace('/', "~1"));
@@ -78,7 +94,9 @@ impl Patch {
     fn push(&mut self, op: &str, value: Option<&Tree>) {
         let value =
             value.map(|value| format!(r#","value":{}"#, value.compact())).unwrap_or_default();
-        self.operations.push(format!(r#"{{"op":"{op}","path":{}{value}}}"#, quoted(&self.path)));
+        let operation = format!(r#"{{"op":"{op}","path":{}{value}}}"#, quoted(&self.path));
+        self.operation_bytes += operation.len();
+        self.operations.push(operation);
     }
 }
 
@@ -121,6 +139,14 @@ mod tests {
             patch(r##"{"a":[1.10,"#1"]}"##, r##"{"a":[1.10,"#1"],"b":{"c":["=x",1e99,null]}}"##),
             r#"[{"op":"add","path":"/b","value":{"c":["=x",1e99,null]}}]"#
         );
+    }
+
+    #[test]
+    fn replaces_the_value_if_paths_would_make_the_patch_huge() {
+        let value =
+            |digit| format!(r#"{{"{}":[{}]}}"#, "k".repeat(10_000), [digit; 1_000].join(","));
+        let expected = format!(r#"[{{"op":"replace","path":"","value":{}}}]"#, value("1"));
+        assert_eq!(diff(&entry(&value("0")), &entry(&value("1"))), expected);
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl JsonValue {
     pub fn to_json(&self) -> serde_json::Value {
         // This cannot fail: `parse` accepts a subset of what `serde_json` accepts, as verified by a
         // property test.
-        serde_json::from_slice(&self.0).unwrap_or_default()
+        llm_config_values::json::parse(&self.0).unwrap_or_default()
     }
 }
 

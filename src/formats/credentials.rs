@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::ensure;
 use llm_config_values::credentials::{VARIABLE, visit_credentials};
 use llm_config_values::import::{Detected, detect, stays_plaintext};
-use llm_config_values::json::Tree;
-use serde_json::value::RawValue;
+use llm_config_values::json::{RawValue, Tree};
 
 use self::variables::Names;
 use crate::document::Entries;

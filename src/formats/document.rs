@@ -9,10 +9,9 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use llm_config_values::dotenv::TOML_UNSUPPORTED;
-use llm_config_values::json::{Members, Tree};
+use llm_config_values::json::{Members, RawValue, Tree};
 use llm_config_values::{likely_cause, variables};
 use serde::de::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::size::{self, Layout, TooLarge};
 use crate::upload::Limits;

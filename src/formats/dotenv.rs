@@ -7,8 +7,7 @@ pub(crate) use llm_config_values::dotenv::is_dotenv;
 use llm_config_values::dotenv::{
     BACKTICK, DOLLAR, EMPTY, ESCAPE_COMMENT, Escape, JSON_COMMENT, Variable, parse, parse_expanded,
 };
-use llm_config_values::json::{self, Tree};
-use serde_json::value::RawValue;
+use llm_config_values::json::{RawValue, Tree, self};
 
 use crate::input;
 use crate::size::{self, Layout};

@@ -1,7 +1,7 @@
 //! Decodes the bytes of a file.
 
 use anyhow::{Context as _, bail};
-use serde_json::value::RawValue;
+use llm_config_values::json::RawValue;
 
 /// Decodes UTF-8, or UTF-16 if the input has a byte order mark.
 pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
 use llm_config_values::credentials::visit_credentials;
-use llm_config_values::json::Tree;
-use serde_json::value::RawValue;
+use llm_config_values::json::{RawValue, Tree};
 
 use crate::warnings::Warnings;
 use crate::yaml;

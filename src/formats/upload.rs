@@ -9,8 +9,7 @@ use std::path::Path;
 use anyhow::anyhow;
 use llm_config_domain::limits::TXN_OPS_MAX;
 use llm_config_values::credentials::credential_paths;
-use llm_config_values::json::{self, Tree};
-use serde_json::value::RawValue;
+use llm_config_values::json::{RawValue, Tree, self};
 use serde_saphyr::Budget;
 
 use crate::document::{self, Entries, Format, FormatOptions};

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use llm_config_values::json::Tree;
-use serde_json::value::RawValue;
+use llm_config_values::json::{RawValue, Tree};
 
 use crate::document::Entries;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_settings::{JwtSettings, is_safe_url};
+use llm_config_values::json::Any;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::remote::Remote;
 
@@ -25,7 +25,7 @@ pub(super) struct ProviderMetadata {
     scopes_supported: Option<Vec<String>>,
     /// Only a hint, so an unexpected type must not invalidate the document.
     #[serde(default)]
-    acr_values_supported: Value,
+    acr_values_supported: Any,
     pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
@@ -86,7 +86,7 @@ impl ProviderMetadata {
     }
 
     pub(super) fn is_authentik(&self) -> bool {
-        let mut values = self.acr_values_supported.as_array().into_iter().flatten();
+        let mut values = self.acr_values_supported.0.as_array().into_iter().flatten();
         values.any(|value| value == "goauthentik.io/providers/oauth2/default")
     }
 }

@@ -1,6 +1,7 @@
 //! Fuzz target for tokens and key sets.
 
 use llm_config_settings::JwtSettings;
+use llm_config_values::json::Object;
 use serde_json::{Map, Value};
 
 use super::discovery::ProviderMetadata;
@@ -24,7 +25,7 @@ pub fn jwt(data: &[u8]) {
             assert!(issuer.jwks_uri.starts_with("http"));
         }
         _ => {
-            let Ok(claims) = serde_json::from_slice(data) else { return };
+            let Ok(Object(claims)) = serde_json::from_slice(data) else { return };
             identity(&claims);
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use jsonwebtoken::Validation;
 use llm_config_settings::JwtSettings;
+use llm_config_values::json::Object;
 use serde_json::{Map, Value};
 
 use super::error::to_jwt_error;
@@ -100,7 +101,7 @@ impl Issuer {
         validation.set_audience(&self.settings.audience.iter().chain(client).collect::<Vec<_>>());
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         let verified = jsonwebtoken::decode(token.text, key, &validation);
-        let claims = verified.map_err(|error| to_jwt_error(error.kind()))?.claims;
+        let Object(claims) = verified.map_err(|error| to_jwt_error(error.kind()))?.claims;
         check_not_before(&claims, now_s)?;
         if self.is_id_token_of_other_client(&claims) {
             return Err(JwtError::Claim { claim: "azp", reason: "refers to a different client" });

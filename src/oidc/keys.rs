@@ -5,6 +5,7 @@
 
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
+use llm_config_values::json::Any;
 use serde::Deserialize;
 
 use super::JwtError;
@@ -54,7 +55,7 @@ struct Key {
 /// set.
 #[derive(Deserialize)]
 struct Document {
-    keys: Vec<serde_json::Value>,
+    keys: Vec<Any>,
 }
 
 impl KeySet {
@@ -103,7 +104,7 @@ impl KeySet {
     }
 }
 
-fn usable(value: serde_json::Value) -> Option<Key> {
+fn usable(Any(value): Any) -> Option<Key> {
     let jwk: Jwk = serde_json::from_value(value).ok()?;
     let common = &jwk.common;
     let verifies = |operations: &Vec<_>| operations.contains(&KeyOperations::Verify);

@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{Request, StatusCode, header};
 use llm_config_settings::{JwtSettings, SignInSettings, is_safe_url};
+use llm_config_values::json;
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
@@ -247,9 +248,11 @@ impl SignIn {
             .header(header::AUTHORIZATION, format!("Bearer {access_token}"))
             .header(header::ACCEPT, "application/json");
         match self.discovery.remote.send(request, String::new()).await? {
-            (StatusCode::OK, body) => serde_json::from_slice(&body).map(Some).map_err(|_| {
-                "the response is not a JSON object; disable signed UserInfo responses".to_owned()
-            }),
+            (StatusCode::OK, body) => match json::parse(&body) {
+                Ok(Value::Object(claims)) => Ok(Some(claims)),
+                _ => Err("the response is not a JSON object; disable signed UserInfo responses"
+                    .to_owned()),
+            },
             (status, _) => Err(format!("unexpected status {status}")),
         }
     }
@@ -294,7 +297,7 @@ impl SignIn {
             }
             let result = self.discovery.remote.send(request, encoded(&form)).await;
             let (status, body) = result.map_err(|reason| format!("{endpoint}: {reason}"))?;
-            Ok::<_, String>((status, serde_json::from_slice::<Value>(&body).unwrap_or_default()))
+            Ok::<_, String>((status, json::parse(&body).unwrap_or_default()))
         };
         let methods = issuer.token_endpoint_auth_methods_supported.as_ref();
         let has_basic = methods

@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::Algorithm;
+use llm_config_values::json::{Any, Object};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
@@ -30,11 +31,11 @@ struct Header {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Payload {
-    iss: Value,
-    exp: Value,
+    iss: Any,
+    exp: Any,
     aud: Option<IgnoredAny>,
-    events: Value,
-    token_use: Value,
+    events: Any,
+    token_use: Any,
 }
 
 fn decode<T: DeserializeOwned>(part: &str) -> Result<T, JwtError> {
@@ -44,7 +45,7 @@ fn decode<T: DeserializeOwned>(part: &str) -> Result<T, JwtError> {
 
 /// Returns the claims of a token that this node fetched from the issuer, or `None` if it is opaque.
 pub(super) fn payload(token: &str) -> Option<Map<String, Value>> {
-    decode(token.split('.').nth(1)?).ok()
+    decode(token.split('.').nth(1)?).ok().map(|Object(claims)| claims)
 }
 
 impl<'t> Unverified<'t> {
@@ -68,17 +69,17 @@ impl<'t> Unverified<'t> {
     }
 
     pub(super) fn issuer(&self) -> Option<&str> {
-        self.payload.iss.as_str()
+        self.payload.iss.0.as_str()
     }
 
     pub(super) fn has_expired(&self, now_s: u64) -> bool {
         let earliest = now_s.saturating_sub(LEEWAY.as_secs());
-        self.payload.exp.as_f64().is_some_and(|expiry| expiry <= earliest as f64)
+        self.payload.exp.0.as_f64().is_some_and(|expiry| expiry <= earliest as f64)
     }
 
     /// Returns the error for a token whose issuer isn't trusted.
     pub(super) fn wrong_issuer(&self) -> JwtError {
-        let reason = match &self.payload.iss {
+        let reason = match &self.payload.iss.0 {
             Value::Null => "is missing or malformed",
             Value::String(url) if url.starts_with("https://sts.windows.net/") => {
                 "is an Entra ID v1.0 issuer that is not configured; set \
@@ -106,12 +107,12 @@ impl<'t> Unverified<'t> {
         let kind = self.header.typ.as_deref().unwrap_or_default().to_ascii_lowercase();
         let is_event =
             matches!(kind.trim_start_matches("application/"), "logout+jwt" | "secevent+jwt");
-        if is_event || self.payload.events.is_object() {
+        if is_event || self.payload.events.0.is_object() {
             let claim = if is_event { "typ" } else { "events" };
             let reason = "marks it as a logout or event token; send an ID token or an access token";
             return Err(JwtError::Claim { claim, reason });
         }
-        if self.payload.aud.is_none() && self.payload.token_use == "access" {
+        if self.payload.aud.is_none() && self.payload.token_use.0 == "access" {
             let reason =
                 "is missing, as in Amazon Cognito access tokens; send the ID token instead";
             return Err(JwtError::Claim { claim: "aud", reason });

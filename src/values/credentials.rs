@@ -2,9 +2,7 @@
 
 use std::collections::HashMap;
 
-use serde_json::value::RawValue;
-
-use crate::json::{MASK, Tree};
+use crate::json::{MASK, RawValue, Tree};
 use crate::rollout::target_key;
 
 /// Field name suffixes that indicate a credential, in lowercase and without separators.

@@ -5,10 +5,9 @@ mod edits;
 use std::ops::Range;
 use std::time::Duration;
 
-use serde_json::value::RawValue;
 use similar::{ChangeTag, DiffTag, TextDiff};
 
-use crate::json::Tree;
+use crate::json::{RawValue, Tree};
 use crate::yaml;
 
 pub use edits::{Unified, unified};
@@ -17,6 +16,8 @@ pub use edits::{Unified, unified};
 const DIFF_TIMEOUT: Duration = Duration::from_millis(500);
 /// Lines of context around a change.
 const CONTEXT: usize = 3;
+/// The maximum number of rows in a side-by-side diff.
+const ROWS_MAX: usize = 2_000;
 
 /// The kind of a diff line, or of a part of an edited line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,8 +61,10 @@ pub fn texts(values: [Option<&Tree>; 2]) -> [String; 2] {
     let present = || values.iter().flatten();
     let is_multiline = present().any(|value| value.has_char('\n'));
     let all_strings = present().all(|value| value.as_str().is_some());
+    let are_indentable = present().all(|value| value.is_indentable());
     values.map(|value| match value {
         None => String::new(),
+        Some(value) if !are_indentable => value.compact(),
         Some(Tree::String(text)) if is_multiline && all_strings => text.clone(),
         Some(value) if is_multiline => {
             yaml::shown(value).strip_suffix('\n').unwrap_or_default().into()
@@ -91,31 +94,61 @@ pub enum Row {
     Gap(usize),
 }
 
+/// The first rows of a side-by-side diff.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Rows {
+    pub shown: Vec<Row>,
+    /// The number of rows after the first [`ROWS_MAX`].
+    pub omitted: usize,
+}
+
+impl Rows {
+    /// Counts `count` more rows, and returns how many of them are shown.
+    fn admit(&mut self, count: usize) -> usize {
+        let admitted = count.min(ROWS_MAX - self.shown.len());
+        self.omitted += count - admitted;
+        admitted
+    }
+
+    fn add_gap(&mut self, lines: usize) {
+        if lines > 0 && self.admit(1) == 1 {
+            self.shown.push(Row::Gap(lines));
+        }
+    }
+}
+
 /// Returns a side-by-side diff, which is empty if the inputs are equal. If `whole` is set, all
 /// unchanged lines are included.
-pub fn rows(before: &str, after: &str, whole: bool) -> Vec<Row> {
+pub fn rows(before: &str, after: &str, whole: bool) -> Rows {
     let (before, after) = (lines(before), lines(after));
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_slices(&before, &after);
-    let timeout = DIFF_TIMEOUT / u32::try_from(diff.ops().len().max(1)).unwrap_or(u32::MAX);
-    let (mut rows, mut next) = (Vec::new(), 0);
+    let timeout = DIFF_TIMEOUT / diff.ops().len().clamp(1, ROWS_MAX) as u32;
+    let mut rows = Rows::default();
+    let mut next = 0;
     for op in diff.grouped_ops(if whole { before.len() } else { CONTEXT }).concat() {
         let (tag, old, new) = op.as_tag_tuple();
-        rows.extend((old.start > next).then(|| Row::Gap(old.start - next)));
+        rows.add_gap(old.start.saturating_sub(next));
         next = next.max(old.end);
+
+        // Only the lines that are shown are copied and compared by words.
+        let count = rows.admit(old.len().max(new.len()));
+        if count == 0 {
+            continue;
+        }
+        let [old, new] = [old, new].map(|lines| lines.start..lines.end.min(lines.start + count));
         if tag == DiffTag::Equal {
             let line =
                 |at: usize, text: &str| Line { number: at + 1, pieces: vec![(false, text.into())] };
-            rows.extend(
+            rows.shown.extend(
                 old.zip(new).map(|(a, b)| Row::Same([line(a, before[a]), line(b, after[b])])),
             );
             continue;
         }
-        let count = old.len().max(new.len());
         let mut sides = by_words([(&before, old), (&after, new)], timeout).map(Vec::into_iter);
-        rows.extend((0..count).map(|_| Row::Changed(sides.each_mut().map(Iterator::next))));
+        rows.shown.extend((0..count).map(|_| Row::Changed(sides.each_mut().map(Iterator::next))));
     }
-    if !rows.is_empty() && next < before.len() {
-        rows.push(Row::Gap(before.len() - next));
+    if !rows.shown.is_empty() {
+        rows.add_gap(before.len() - next);
     }
     rows
 }
@@ -181,7 +214,7 @@ mod tests {
     use super::*;
 
     fn marked(before: &str, after: &str) -> Vec<String> {
-        let lines = rows(before, after, false).into_iter().flat_map(|row| match row {
+        let lines = rows(before, after, false).shown.into_iter().flat_map(|row| match row {
             Row::Changed(sides) => sides,
             _ => [None, None],
         });
@@ -194,7 +227,7 @@ mod tests {
         assert_eq!(marked("a\nBe brief, and kind.", "a\nBe short, and kind."), ["brief", "short"]);
         assert_eq!(marked("请用中文回答", "请用英文回答"), ["中", "英"]);
         assert_eq!(marked("كن لطيفا دائما", "كن موجزا دائما"), ["لطيفا", "موجزا"]);
-        assert_eq!(rows("a\nb", "a\nb", true), []);
+        assert_eq!(rows("a\nb", "a\nb", true), Rows::default());
     }
 
     #[test]
@@ -207,15 +240,28 @@ mod tests {
         {
             let [before, after] = texts([Some(&prompt(one)), Some(&prompt(other))]);
             assert!(before.contains("\n  Be brief."), "{before}");
-            assert_eq!(rows(&before, &after, false).is_empty(), one == other, "{one:?} {other:?}");
+            assert_eq!(
+                rows(&before, &after, false).shown.is_empty(),
+                one == other,
+                "{one:?} {other:?}"
+            );
         }
     }
 
     #[test]
     fn gaps_count_omitted_lines() {
         let text = |word| format!("{}{word}{}", "a\n".repeat(10), "\nb".repeat(20));
-        let short = rows(&text("x"), &text("y"), false);
+        let short = rows(&text("x"), &text("y"), false).shown;
         assert_eq!((short.first(), short.last()), (Some(&Row::Gap(7)), Some(&Row::Gap(17))));
-        assert_eq!(rows(&text("x"), &text("y"), true).len(), 31);
+        assert_eq!(rows(&text("x"), &text("y"), true).shown.len(), 31);
+    }
+
+    #[test]
+    fn builds_only_the_rows_that_are_shown() {
+        let diff = rows(&"a\n".repeat(2_500), &"b\n".repeat(3_000), false);
+        // The empty last line is unchanged context.
+        assert_eq!((diff.shown.len(), diff.omitted), (2_000, 1_001));
+        let line = |text: &str| Some(Line { number: 2_000, pieces: vec![(true, text.into())] });
+        assert_eq!(diff.shown.last(), Some(&Row::Changed([line("a"), line("b")])));
     }
 }

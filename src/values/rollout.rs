@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::json::RawValue;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
-use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
 /// The key prefix for rollouts. The rest of the key identifies the target entry.

@@ -11,10 +11,8 @@ mod tests;
 use std::collections::HashMap;
 use std::fmt;
 
-use serde_json::value::RawValue;
-
 use crate::credentials::{mask_credentials, mask_embedded_keys};
-use crate::json::Tree;
+use crate::json::{RawValue, Tree};
 
 pub use excerpt::Excerpt;
 use excerpt::{clip, visible};

@@ -20,6 +20,7 @@ pub use self::parts::Parts;
 pub use self::required::{Required, required_by_text};
 pub use self::syntax::Syntax;
 pub use self::text::{has_front_matter, render_text, text_problem};
+use crate::json::{Any, Object};
 
 /// An error in a prompt or in the values used to render it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,18 +54,19 @@ pub struct Prompt {
 
 #[derive(Deserialize)]
 struct Stored {
-    messages: Vec<Value>,
+    messages: Vec<Any>,
     #[serde(default)]
-    variables: Value,
+    variables: Any,
     model: Option<String>,
-    params: Option<Map<String, Value>>,
+    params: Option<Object>,
 }
 
 impl From<Stored> for Prompt {
     /// Rewrites `\{{name}}` to the unambiguous `\{{name\}}` if `name` is not a declared variable,
     /// because the declarations aren't available at render time.
     fn from(stored: Stored) -> Self {
-        let Stored { mut messages, variables, model, params } = stored;
+        let Stored { messages, variables: Any(variables), model, params } = stored;
+        let mut messages = Vec::from_iter(messages.into_iter().map(|Any(message)| message));
         if let Value::Object(variables) = variables {
             let mut escape = |source: &str, braces: Braces<'_>| match braces {
                 Braces::Name { inner, has_backslash: true }
@@ -79,7 +81,7 @@ impl From<Stored> for Prompt {
                 fill(content, &mut escape).ok();
             }
         }
-        Self { messages, model, params: params.unwrap_or_default() }
+        Self { messages, model, params: params.unwrap_or_default().0 }
     }
 }
 

@@ -23,7 +23,7 @@ pub fn closest_name<'c>(name: &str, candidates: &[&'c str]) -> Option<&'c str> {
 /// Describes why a text isn't JSON. A parser that skips values calls a trailing comma a missing key.
 #[must_use]
 pub fn json_problem(text: &str, error: &serde_json::Error) -> String {
-    let detailed = serde_json::from_str::<serde_json::Value>(text).err();
+    let detailed = crate::json::parse(text.as_bytes()).err();
     let detailed = detailed.filter(|other| other.to_string().starts_with("trailing comma"));
     let cause = likely_cause(text, true).map(|cause| format!("; {cause}")).unwrap_or_default();
     detailed.map_or_else(|| format!("{error}{cause}"), |error| error.to_string())

@@ -30,19 +30,29 @@ pub fn placeholder(message: &Tree) -> Option<&str> {
     (field("type") == "placeholder").then(|| field("name"))
 }
 
-/// Finds the `{{name}}` variables in a prompt string, with their byte ranges.
-#[must_use]
-pub fn names(lines: &str, prompt: &Tree) -> Vec<(std::ops::Range<usize>, String)> {
-    template::names(lines, |name| {
-        prompt.get("variables").is_some_and(|all| all.get(name).is_some())
-    })
+/// The variables that a prompt declares.
+pub struct Declared<'p>(HashSet<&'p str>);
+
+impl<'p> Declared<'p> {
+    #[must_use]
+    pub fn of(prompt: &'p Tree) -> Self {
+        let variables = prompt.get("variables").map(Tree::members).unwrap_or_default();
+        Self(variables.iter().map(|(name, _)| name.as_str()).collect())
+    }
+
+    /// Finds the `{{name}}` variables in a string of the prompt, with their byte ranges.
+    #[must_use]
+    pub fn names(&self, lines: &str) -> Vec<(std::ops::Range<usize>, String)> {
+        template::names(lines, |name| self.0.contains(name))
+    }
 }
 
 /// Returns every variable occurrence in a prompt, with a flag that is true for message
 /// placeholders.
 #[must_use]
 pub fn occurrences(prompt: &Tree) -> Vec<(String, bool)> {
-    let in_text = names(prompt.as_str().unwrap_or_default(), prompt).into_iter();
+    let declared = Declared::of(prompt);
+    let in_text = declared.names(prompt.as_str().unwrap_or_default()).into_iter();
     let mut occurrences = Vec::from_iter(in_text.map(|(_, name)| (name, false)));
     for message in messages(prompt).unwrap_or_default() {
         occurrences.extend(placeholder(message).map(|name| (name.to_owned(), true)));
@@ -51,7 +61,7 @@ pub fn occurrences(prompt: &Tree) -> Vec<(String, bool)> {
             parts.extend(
                 part.items().iter().chain(part.members().iter().map(|(_, part)| part)).rev(),
             );
-            let names = names(part.as_str().unwrap_or_default(), prompt);
+            let names = declared.names(part.as_str().unwrap_or_default());
             occurrences.extend(names.into_iter().map(|(_, name)| (name, false)));
         }
     }

@@ -4,16 +4,15 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
-use serde_json::value::RawValue;
 
-use crate::json::{Tree, quoted};
+use crate::json::{RawValue, Tree, quoted};
 
 /// Keys longer than this need YAML's explicit `? key` syntax.
 const KEY_CHARS_MAX: usize = 1000;
 
 /// Serializes `data` as YAML. It is converted to JSON text first to preserve number literals.
 pub fn of<T: Serialize>(data: &T) -> serde_json::Result<String> {
-    serde_json::value::to_raw_value(data).map(|value| write(&value))
+    crate::json::to_raw_value(data).map(|value| write(&value))
 }
 
 /// Formats a value as a YAML document with a trailing newline.
@@ -30,14 +29,17 @@ pub fn document(tree: &Tree) -> String {
 }
 
 /// Formats a value for display. Multiline strings always use block style, even if they wouldn't
-/// round-trip.
+/// round-trip. Like [`Tree::pretty`], it falls back to JSON on one line.
 pub fn shown(tree: &Tree) -> String {
+    if !tree.is_indentable() {
+        return tree.compact() + "\n";
+    }
     render(tree, |text| text.contains('\n'))
 }
 
 fn render(tree: &Tree, use_block_style: fn(&str) -> bool) -> String {
     let mut out = String::new();
-    block(&mut out, tree, 0, use_block_style);
+    block(&mut out, tree, 0, false, use_block_style);
     out.push('\n');
     out.trim_start_matches(['\n', ' ']).to_owned()
 }
@@ -59,26 +61,31 @@ pub fn number(text: &str) -> Cow<'_, str> {
 }
 
 /// Writes the value that follows a key or a dash, including the leading space or newline.
-fn block(out: &mut String, tree: &Tree, depth: usize, use_block_style: fn(&str) -> bool) {
+fn block(
+    out: &mut String,
+    tree: &Tree,
+    depth: usize,
+    is_after_dash: bool,
+    use_block_style: fn(&str) -> bool,
+) {
     let indent = "  ".repeat(depth);
     match tree {
         Tree::Object(members) if !members.is_empty() => {
-            for (name, value) in members {
-                out.push_str(&format!("\n{indent}"));
+            for (index, (name, value)) in members.iter().enumerate() {
+                start_line(out, &indent, is_after_dash && index == 0);
                 if name.chars().count() > KEY_CHARS_MAX {
                     out.push_str(&format!("? {}\n{indent}:", escaped(name)));
                 } else {
                     out.push_str(&format!("{}:", scalar(name)));
                 }
-                block(out, value, depth + 1, use_block_style);
+                block(out, value, depth + 1, false, use_block_style);
             }
         }
         Tree::Array(items) if !items.is_empty() => {
-            for item in items {
-                let mut inner = String::new();
-                block(&mut inner, item, depth + 1, use_block_style);
-                // Start the item on the same line as the dash.
-                out.push_str(&format!("\n{indent}- {}", inner.trim_start_matches(['\n', ' '])));
+            for (index, item) in items.iter().enumerate() {
+                start_line(out, &indent, is_after_dash && index == 0);
+                out.push('-');
+                block(out, item, depth + 1, true, use_block_style);
             }
         }
         Tree::Object(_) => out.push_str(" {}"),
@@ -99,6 +106,16 @@ fn block(out: &mut String, tree: &Tree, depth: usize, use_block_style: fn(&str) 
             }
         }
         Tree::String(text) => out.push_str(&format!(" {}", scalar(text))),
+    }
+}
+
+/// Starts a field or an item. The first one in a list item shares the line of that item's dash.
+fn start_line(out: &mut String, indent: &str, shares_line: bool) {
+    if shares_line {
+        out.push(' ');
+    } else {
+        out.push('\n');
+        out.push_str(indent);
     }
 }
 

@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use llm_config_tests::{
     Cluster, Process, Reply, free_port, http, own_ip, wait_for, wait_until, write_master_key,
 };
+use llm_config_values::json::RawValue;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 pub const TOKEN: &str = "a-token-for-the-tests-0123456789-abcdefgh";
 

@@ -31,6 +31,7 @@ mod outbound;
 mod prepare;
 mod proposals;
 mod replay;
+mod reserved_keys;
 mod restore;
 mod restore_audit;
 mod rolling_restart;

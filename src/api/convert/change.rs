@@ -19,7 +19,7 @@ pub(crate) fn change(change: Change) -> v1::Change {
                 namespace,
                 key,
                 environment,
-                value: String::from(Box::<str>::from(value)).into(),
+                value: value.get().to_owned().into(),
                 description,
                 tags,
                 comment,

@@ -78,7 +78,7 @@ pub(crate) fn rollout(status: RolloutStatus) -> v1::Rollout {
         environment: status.address.environment.to_string(),
         state: status.state.as_str().to_owned(),
         reason: status.reason,
-        value: String::from(Box::<str>::from(status.value)).into(),
+        value: status.value.get().to_owned().into(),
         percent: percent(&status.percent),
         steps: status.steps.iter().map(percent).collect(),
         every_seconds: status.every_seconds,

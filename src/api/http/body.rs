@@ -12,8 +12,8 @@ use llm_config_api_types::JsonObject;
 use llm_config_domain::limits;
 use llm_config_service::Service;
 use llm_config_service::error::{Result, ServiceError};
+use llm_config_values::json::RawValue;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::problem::Failure;
 

@@ -7,8 +7,8 @@ use llm_config_domain::JsonValue;
 use llm_config_service::{
     AddMemberRequest, CreateTokenRequest, DeleteRequest, SetRequest, TxnOpRequest,
 };
+use llm_config_values::json::RawValue;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::alerts::AlertsBody;
 use super::body::{ENTRY_BODY_BYTES_MAX, JsonBody, TXN_BODY_BYTES_MAX, check_media_type};

@@ -12,8 +12,8 @@ use http::StatusCode;
 use llm_config_api_types::{Json, JsonObject};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Choice, Flag, ResolveRequest, Target};
+use llm_config_values::json::RawValue;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::body::JsonBody;

@@ -6,7 +6,9 @@ use llm_config_api_types::{EffectivePolicyView, PolicyList};
 use llm_config_domain::Approvals;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Enforcement, GetPolicyRequest, SetPolicyRequest, environment};
+use llm_config_values::json::Any;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use utoipa::ToSchema;
 
 use super::HandlerResult;
@@ -82,7 +84,8 @@ pub(super) struct PolicyBody {
     #[schema(read_only)]
     enforced: Option<bool>,
     /// Only used to recognize an unchanged effective policy.
-    policies: Option<Vec<serde_json::Value>>,
+    #[schema(value_type = Option<Vec<serde_json::Value>>)]
+    policies: Option<Vec<Any>>,
     /// Ignored.
     #[schema(read_only)]
     updated_at: Option<String>,
@@ -104,7 +107,8 @@ pub(super) struct PolicyBody {
     /// Ignored.
     can_change_schemas: Option<Vec<String>>,
     /// Ignored.
-    overrides: Option<Vec<serde_json::Value>>,
+    #[schema(value_type = Option<Vec<serde_json::Value>>)]
+    overrides: Option<Vec<IgnoredAny>>,
 }
 
 impl PolicyBody {
@@ -126,7 +130,7 @@ impl PolicyBody {
     fn enforcement(&self, namespace: &str, env: &str) -> Option<Enforcement> {
         let policies = self.policies.as_ref()?;
         let is_enforced = self.enforced?;
-        let is_own = |policy: &serde_json::Value| {
+        let is_own = |Any(policy): &Any| {
             policy["mode"] == "enforced" && policy["namespace"] == namespace && policy["env"] == env
         };
         if policies.iter().any(is_own) {

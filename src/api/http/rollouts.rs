@@ -11,8 +11,8 @@ use llm_config_service::{
     ListRolloutsRequest, RolloutAction, RolloutAnswer, StartRolloutRequest, Target,
     UpdateRolloutRequest,
 };
+use llm_config_values::json::RawValue;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::body::JsonBody;

@@ -7,8 +7,8 @@ use llm_config_service::error::ServiceError;
 use llm_config_service::{
     DeleteSchemaRequest, GetSchemaRequest, ListSchemasRequest, PutSchemaRequest,
 };
+use llm_config_values::json::RawValue;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::body::{JsonBody, check_matches_url};
@@ -50,7 +50,7 @@ pub(super) async fn get(call: Call<GetParameters>, headers: Headers) -> HandlerR
 #[serde(deny_unknown_fields)]
 #[expect(dead_code, reason = "read-only fields are accepted and ignored")]
 pub(super) struct PutSchemaBody<'a> {
-    /// A JSON Schema (draft 2020-12) of up to 64 KiB. External `$ref` targets are not supported.
+    /// A JSON Schema (2020-12 or draft-07) of up to 64 KiB. External `$ref` targets are not supported.
     #[serde(borrow, default, deserialize_with = "present")]
     #[schema(value_type = serde_json::Value, required)]
     schema: Option<&'a RawValue>,

@@ -3,9 +3,8 @@
 use anyhow::{Context as _, bail};
 use llm_config_api_types::Schema;
 use llm_config_client::{Client, v1};
-use llm_config_values::json;
+use llm_config_values::json::{self, RawValue};
 use llm_config_values::schemas;
-use serde_json::value::RawValue;
 
 use crate::args::{Delete, Format, Kind, List, PutSchema, ReadTarget, Schemas};
 use crate::formats::document;

@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use llm_config_values::import::is_blank;
 use llm_config_values::template::{has_front_matter, names, text_problem};
 use llm_config_values::variables::PREFIX;
-use serde_json::value::RawValue;
+use llm_config_values::json::RawValue;
 
 use crate::args::{FileFormat, Set};
 use crate::error::Usage;

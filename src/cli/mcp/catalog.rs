@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use llm_config_api_types::JsonObject;
+use llm_config_values::json::Object;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -148,7 +149,7 @@ pub(crate) struct Arguments {
     pub(super) to: Option<u64>,
     pub(super) env_from: String,
     pub(super) env_to: String,
-    pub(super) variables: Map<String, Value>,
+    pub(super) variables: Object,
     pub(super) operations: Vec<JsonObject<Operation>>,
     pub(super) why: String,
     pub(super) change: Option<String>,

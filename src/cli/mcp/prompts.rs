@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
 use llm_config_client::{Prompt, v1};
-use llm_config_values::json::MASK;
+use llm_config_values::json::{MASK, parse};
 use llm_config_values::template;
 use llm_config_values::variables::PREFIX;
 use serde_json::{Map, Value, json};
@@ -109,7 +109,7 @@ fn request(key: &str, json: &[u8], mut values: Map<String, Value>) -> anyhow::Re
         // MCP prompt arguments are always strings, so message lists arrive as JSON text.
         if *is_placeholder
             && let Some(value) = values.get_mut(name)
-            && let Some(Ok(list)) = value.as_str().map(serde_json::from_str::<Value>)
+            && let Some(Ok(list)) = value.as_str().map(|text| parse(text.as_bytes()))
         {
             *value = list;
         }
@@ -133,7 +133,7 @@ fn check_size<'v>(key: &str, substituted: impl Iterator<Item = &'v Value>) -> an
 
 /// Parses a prompt and returns it with its `variables` field.
 fn read(key: &str, json: &[u8]) -> anyhow::Result<(Prompt, Value)> {
-    let mut value = serde_json::from_slice(json).map(Value::Object).unwrap_or_default();
+    let mut value = parse(json).ok().filter(Value::is_object).unwrap_or_default();
     let prompt = serde_json::from_value(value.clone()).ok();
     let prompt = prompt
         .with_context(|| format!("{key} is not a prompt; expected an object with `messages`"))?;

@@ -2,6 +2,7 @@
 //! protocol versions.
 
 use llm_config_client::Error;
+use llm_config_values::json::{Object, parse};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -66,7 +67,7 @@ impl Message {
         if line.trim_ascii().is_empty() {
             return Self::Ignored;
         }
-        match serde_json::from_slice(line) {
+        match parse(line) {
             Ok(Value::Array(all)) if (1..=BATCH_MAX).contains(&all.len()) => {
                 Self::Batch(all.into_iter().map(Self::of).collect())
             }
@@ -156,13 +157,13 @@ async fn call(scope: &Scope<'_>, method: &str, params: &Value) -> Result<Value, 
         "ping" => json!({}),
         "prompts/list" => prompts::list(scope, param(params, "cursor")?).await?,
         "prompts/get" => {
-            let values = param::<Option<_>>(params, "arguments")?.unwrap_or_default();
+            let Object(values) = param::<Option<_>>(params, "arguments")?.unwrap_or_default();
             prompts::get(scope, &param::<String>(params, "name")?, values).await?
         }
         "tools/list" => json!({"tools": catalog::tools()}),
         "tools/call" => {
             let tool = catalog::find(&param::<String>(params, "name")?)?;
-            let arguments = param::<Option<_>>(params, "arguments")?.unwrap_or_default();
+            let Object(arguments) = param::<Option<_>>(params, "arguments")?.unwrap_or_default();
             // Report failures as tool results, because the model doesn't see JSON-RPC errors.
             let (text, is_error) = match tools::call(scope, tool, arguments).await {
                 Ok(text) => (text, false),

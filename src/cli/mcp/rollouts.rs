@@ -3,9 +3,9 @@
 use anyhow::{Context as _, anyhow, bail, ensure};
 use llm_config_api_types::{Change, Evidence, optional_time};
 use llm_config_client::{Error, v1};
+use llm_config_values::json::RawValue;
 use llm_config_values::rollout::labels;
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 use super::catalog::{Arguments, RolloutAction};
 use super::scope::Scope;

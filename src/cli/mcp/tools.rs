@@ -10,10 +10,9 @@ use llm_config_api_types::{
 };
 use llm_config_client::v1::txn_op::{Delete, Op, Set};
 use llm_config_client::{proposal, v1};
-use llm_config_values::json::MASK;
+use llm_config_values::json::{MASK, RawValue};
 use llm_config_values::rollout::{Rollout, is_rollout, key_for, target_key};
 use serde::Serialize;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::catalog::{Arguments, Name, Operation, Tool, Verb};
@@ -325,9 +324,9 @@ async fn render(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
         )
     })?;
     if let Some((target, rollout)) = Rollout::of(&key, value) {
-        return line(prompts::render(target, rollout.value.get().as_bytes(), variables)?);
+        return line(prompts::render(target, rollout.value.get().as_bytes(), variables.0)?);
     }
-    let mut text = line(prompts::render(&key, value, variables)?)?;
+    let mut text = line(prompts::render(&key, value, variables.0)?)?;
     let rollout_key = key_for(&key);
     if find(&rollout_key).is_some_and(|json| is_rollout(&rollout_key, json)) {
         text += &format!(

@@ -2,7 +2,7 @@
 
 use llm_config_api_types::Entry;
 use llm_config_values::diff::{self, Tag, Unified};
-use serde_json::value::RawValue;
+use llm_config_values::json::RawValue;
 
 use crate::output::view::EntryView;
 use crate::output::{Paint, sanitize};

@@ -6,11 +6,10 @@ use llm_config_api_types::{Effect, Notice};
 use llm_config_client::v1;
 use llm_config_values::comments::{self, Fields};
 use llm_config_values::credentials::mask_credentials;
-use llm_config_values::json;
+use llm_config_values::json::{self, RawValue, to_raw_value};
 use llm_config_values::rollout::{Rollout, is_rollout};
 use llm_config_values::summary::{self, Summary};
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
 
 use crate::args::Format;
 use crate::error::at_path;

@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use comfy_table::{Cell, ColumnConstraint, Row, Table};
 use llm_config_api_types::{Entry, Json};
 use llm_config_client::v1;
+use llm_config_values::json::RawValue;
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 use crate::output::{cell, name, table};
 

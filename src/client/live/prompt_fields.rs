@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use llm_config_values::json::{self, Any};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -58,7 +59,7 @@ impl Parse {
 
     /// Returns the entry that has the value of a field.
     fn entry_of(&self, field: &Value) -> Option<&Arc<ResolvedValue>> {
-        let decode = |entry: &Arc<ResolvedValue>| serde_json::from_slice(&entry.value).ok();
+        let decode = |entry: &Arc<ResolvedValue>| json::parse(&entry.value).ok();
         if let Some(index) = object::current_index() {
             return self.values.get(index).filter(|entry| decode(entry).as_ref() == Some(field));
         }
@@ -88,7 +89,7 @@ impl Parse {
 /// has no name, variant or fallback.
 impl<'de> Deserialize<'de> for LivePrompt {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = Value::deserialize(deserializer)?;
+        let Any(value) = Any::deserialize(deserializer)?;
         let template = match &value {
             Value::String(text) => Template::Text(text.clone()),
             chat => Template::Chat(Prompt::deserialize(chat).map_err(D::Error::custom)?),

@@ -117,7 +117,7 @@ fn render_request(call: &ConsoleCall, prompt: &Tree, json: &str) -> Result<Tree,
                 return Err("sample values are too large to preview".into());
             }
             ("", true) => json!([{"type": "placeholder", "name": name}]),
-            (list, true) => serde_json::from_str(list)
+            (list, true) => llm_config_values::json::parse(list.as_bytes())
                 .map_err(|_| format!("{name} must be a JSON array of messages"))?,
             ("", false) => format!("{{{{{name}}}}}").into(),
             (text, false) => text.into(),

@@ -7,7 +7,7 @@ use llm_config_domain::{Action, Address, Entry, Environment};
 use llm_config_service::error::Result;
 use llm_config_service::{GetRequest, Target};
 use llm_config_values::json::Tree;
-use llm_config_values::variables::is_prompt;
+use llm_config_values::variables::{Declared, is_prompt};
 use llm_config_values::yaml;
 use maud::{Markup, html};
 
@@ -280,7 +280,7 @@ fn value_panel(call: &ConsoleCall, target: &Target, value: &Tree, bytes: usize) 
             p { "This value has been truncated. " a href=(with("whole")) { "Show all " (bytes >> 10) " KiB" } }
         } @else {
             @match value.as_str().filter(|_| is_prompt(&target.key, value)) {
-                Some(lines) => div.card.prose { (prompt::highlight_variables(lines, Some(value))) },
+                Some(lines) => div.card.prose { (prompt::highlight_variables(lines, Some(&Declared::of(value)))) },
                 None => (value::render(value)),
             }
             p { a href=(with("json")) { "View as JSON" } }

@@ -16,7 +16,7 @@ use llm_config_service::{
     Consistency, ExportRequest, Plan, ReadOptions, Target, environment, readable_sources,
 };
 use llm_config_values::credentials::has_credential;
-use llm_config_values::json::Tree;
+use llm_config_values::json::{Tree, quoted};
 use maud::{Markup, html};
 
 use self::file::{FIELDS, FORMATS, Import, Upload};
@@ -30,6 +30,9 @@ use crate::ui::widgets::{
     checkbox, code_input, count, environment_options, hidden, input, key_name, select, text,
     truncate,
 };
+
+/// After this many bytes, an export has one line per entry, because indentation multiplies its size.
+const INDENTED_BYTES_MAX: usize = 8 << 20;
 
 /// A file can cause a warning or an error for each of its prompts.
 const WARNINGS_SHOWN: usize = 20;
@@ -90,9 +93,21 @@ async fn inherited(call: &ConsoleCall, scope: &Target) -> Result<BTreeMap<String
     Ok(entries)
 }
 
-/// Returns the value that a file has for an entry. Files have no secrets or rollouts.
-fn exported(entry: &Entry) -> Option<Tree> {
-    value::tree(entry).filter(|_| rollout(entry).is_none())
+/// Formats entries as a JSON object. Files have no secrets or rollouts.
+fn document(entries: BTreeMap<String, Entry>) -> String {
+    let mut text = String::from("{");
+    let mut separator = "";
+    for (key, entry) in entries {
+        let Some(json) = value::json(&entry) else { continue };
+        if rollout(&entry).is_some() {
+            continue;
+        }
+        let tree = if text.len() < INDENTED_BYTES_MAX { Tree::parse(json) } else { None };
+        let indented = tree.map(|tree| tree.pretty().replace('\n', "\n  "));
+        text.extend([separator, "\n  ", &quoted(&key), ": ", indented.as_deref().unwrap_or(json)]);
+        separator = ",";
+    }
+    text + if separator.is_empty() { "}\n" } else { "\n}\n" }
 }
 
 pub(crate) async fn export(call: ConsoleCall) -> HandlerResult {
@@ -103,15 +118,13 @@ pub(crate) async fn export(call: ConsoleCall) -> HandlerResult {
             entries.entry(key).or_insert(entry);
         }
     }
-    let entries = entries.into_iter();
-    let document =
-        Tree::Object(entries.filter_map(|(key, entry)| Some((key, exported(&entry)?))).collect());
+    let document = tokio::task::block_in_place(|| document(entries));
     let name = format!("{}.{}.json", scope.namespace.replace('/', "-"), scope.environment);
     let headers = [
         (header::CONTENT_TYPE, "application/json".to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
     ];
-    Ok((headers, document.pretty() + "\n").into_response())
+    Ok((headers, document).into_response())
 }
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {

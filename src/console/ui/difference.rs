@@ -8,7 +8,6 @@ use maud::{Markup, html};
 use super::value::{self, kind, member, messages, tree, without};
 use super::widgets::{count, text, visible};
 
-const ROWS_MAX: usize = 2_000;
 /// Prompts with more messages than this are diffed as a single document.
 const MESSAGES_MAX: usize = 12;
 
@@ -85,12 +84,12 @@ impl DiffView<'_> {
         let Self(names, show_unchanged) = self;
         let rows = diff::rows(before, after, show_unchanged);
         html! {
-            @if !rows.is_empty() {
+            @if !rows.shown.is_empty() {
                 table.difference {
                     caption { (text(caption)) }
                     thead { tr { @for name in names { th scope="col" { (name) } } } }
                     tbody {
-                        @for row in rows.iter().take(ROWS_MAX) {
+                        @for row in &rows.shown {
                             tr {
                                 @match row {
                                     Row::Gap(lines) => td.gap colspan="2" { (count(*lines, "unchanged line")) },
@@ -102,7 +101,7 @@ impl DiffView<'_> {
                     }
                 }
             }
-            @if rows.len() > ROWS_MAX { p.notice.warn { (rows.len() - ROWS_MAX) " more lines are not shown." } }
+            @if rows.omitted > 0 { p.notice.warn { (rows.omitted) " more lines are not shown." } }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use llm_config_values::json::Tree;
-use llm_config_values::variables::{is_prompt, names, occurrences};
+use llm_config_values::variables::{Declared, is_prompt, occurrences};
 use llm_config_values::{template, yaml};
 use maud::{Markup, html};
 
@@ -44,10 +44,11 @@ pub(crate) fn render(prompt: &Tree, is_template: bool) -> Markup {
 
 /// Renders messages as a conversation. If `prompt` is provided, its variables are highlighted.
 fn conversation(messages: &[Tree], prompt: Option<&Tree>) -> Markup {
+    let declared = prompt.map(Declared::of);
     let content = |part: &Tree| {
         let is_text = member(part, "type") == "text" && part.members().len() == 2;
         match part.as_str().or_else(|| part.get("text")?.as_str().filter(|_| is_text)) {
-            Some(lines) => html! { div.prose { (highlight_variables(lines, prompt)) } },
+            Some(lines) => html! { div.prose { (highlight_variables(lines, declared.as_ref())) } },
             None => listing("Message part", &yaml::shown(part)),
         }
     };
@@ -73,11 +74,11 @@ fn conversation(messages: &[Tree], prompt: Option<&Tree>) -> Markup {
     }
 }
 
-/// Renders text, and marks the variables that it has as a part of `prompt`.
-pub(crate) fn highlight_variables(lines: &str, prompt: Option<&Tree>) -> Markup {
+/// Renders text, and marks its variables if it is a part of a prompt.
+pub(crate) fn highlight_variables(lines: &str, declared: Option<&Declared<'_>>) -> Markup {
     let mut end = 0;
     html! {
-        @for (at, _) in prompt.map(|prompt| names(lines, prompt)).unwrap_or_default() {
+        @for (at, _) in declared.map(|declared| declared.names(lines)).unwrap_or_default() {
             (visible(&lines[std::mem::replace(&mut end, at.end)..at.start])) var { (visible(&lines[at])) }
         }
         (visible(&lines[end..]))

@@ -259,7 +259,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
 mod tests {
     use llm_config_values::yaml::write;
 
-    use serde_json::value::RawValue;
+    use llm_config_values::json::RawValue;
 
     use super::scalars::{DATE, EXPONENT};
     use super::*;

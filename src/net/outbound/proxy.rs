@@ -37,7 +37,7 @@ impl Connector {
             list => list.replace("*.", "."),
         };
         let matcher = Matcher::builder().https(read("HTTPS_PROXY")).http(read("HTTP_PROXY"));
-        Self(Arc::new(matcher.no(exempt).build()))
+        Self(Arc::new(matcher.no(exempt).build_lossy()))
     }
 
     pub(super) fn proxy_for(&self, target: &Uri) -> Option<Intercept> {

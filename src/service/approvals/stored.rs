@@ -13,10 +13,9 @@ use llm_config_domain::{
     Action, Address, Approvals, Compare, Delete, Details, Entry, Environment, JsonValue, Key,
     Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, ValueOrigin, limits, query,
 };
-use llm_config_values::json::MASK;
+use llm_config_values::json::{MASK, RawValue};
 use llm_config_values::rollout::{Rollout, target_key};
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use super::author_plan::AuthorPlan;
 use super::people::{Approval, Person, ReviewContext};

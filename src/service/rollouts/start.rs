@@ -4,9 +4,9 @@ use bytes::Bytes;
 use llm_config_domain::rollouts::{check_users, rollout};
 use llm_config_domain::{Action, Address, Details, Feature, JsonValue, Need, Txn, query};
 use llm_config_replica::ProposeError;
+use llm_config_values::json::RawValue;
 use llm_config_values::rollout::{Labels, Rollout, percent};
 use serde_json::Number;
-use serde_json::value::RawValue;
 
 use super::actions::{Call, RolloutAnswer, addresses, conflict, number};
 use super::status::RolloutStatus;

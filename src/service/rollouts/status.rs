@@ -4,9 +4,9 @@ use llm_config_domain::effects::{Point, State, reaches};
 use llm_config_domain::rollouts::{self, Evidence, Found, PauseKind, subject};
 use llm_config_domain::{Action, Address, Entry, Lifecycle, Need, Value};
 use llm_config_replica::View;
+use llm_config_values::json::RawValue;
 use llm_config_values::rollout::{Labels, Next, Rollout, is_promotion_comment, reason};
 use serde_json::Number;
-use serde_json::value::RawValue;
 
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;

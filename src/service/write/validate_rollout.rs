@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use llm_config_domain::rollouts::subject;
 use llm_config_domain::{Address, JsonValue, query};
+use llm_config_values::json::RawValue;
 use llm_config_values::rollout::{Rollout, SCHEMA, key_for, target_key};
-use serde_json::value::RawValue;
 
 use crate::error::{Result, ServiceError, Violation};
 use crate::schemas::Contract;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use serde_json::value::RawValue;
 use similar::{DiffTag, TextDiff};
 
 use super::{DIFF_TIMEOUT, Tag, words};
+use crate::json::RawValue;
 
 /// How many added lines are compared with a removed one. This keeps the time linear.
 const CANDIDATES: usize = 3;
@@ -82,7 +82,7 @@ fn edit(old: &str, new: &str, timeout: Duration) -> Option<Vec<(Tag, String)>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::value::to_raw_value;
+    use crate::json::to_raw_value;
 
     use super::*;
 

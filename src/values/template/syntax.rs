@@ -26,7 +26,7 @@ impl Syntax {
         if !key.starts_with(PREFIX) && !json.contains("\"messages\"") {
             return None;
         }
-        let value: Value = serde_json::from_str(json).ok()?;
+        let value = crate::json::parse(json.as_bytes()).ok()?;
         if let Some(text) = value.as_str().filter(|_| key.starts_with(PREFIX)) {
             let mut syntax = Self::default();
             syntax.add_text_prompt(text);

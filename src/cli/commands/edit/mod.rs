@@ -9,9 +9,8 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail};
 use llm_config_api_types::{replace_value, set_request};
 use llm_config_client::{Client, Environment, Error, v1};
-use llm_config_values::json;
+use llm_config_values::json::{self, RawValue};
 use llm_config_values::rollout::is_rollout;
-use serde_json::value::RawValue;
 
 use crate::args::{Consistency, Edit, names};
 use crate::commands::changes;

@@ -1,7 +1,6 @@
 //! Converts values to and from the text shown in the editor.
 
-use llm_config_values::json::{self, Tree, quoted};
-use serde_json::value::RawValue;
+use llm_config_values::json::{RawValue, Tree, quoted, self};
 
 use crate::error::Usage;
 use crate::formats::size::{self, Layout};

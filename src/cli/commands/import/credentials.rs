@@ -6,7 +6,7 @@ use anyhow::ensure;
 use llm_config_formats::credentials::{self, Stored};
 use llm_config_values::credentials::credential_paths;
 use llm_config_values::import::STAYS_PLAINTEXT;
-use serde_json::value::RawValue;
+use llm_config_values::json::RawValue;
 
 use super::list;
 use crate::args::{FileFormat, Import};

@@ -7,10 +7,9 @@ use llm_config_api_types::replace_value;
 use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
 use llm_config_values::import::{self, Current, Decision, Encryption};
-use llm_config_values::json;
+use llm_config_values::json::{self, RawValue};
 use llm_config_values::rollout::target_key;
 use prost::Message as _;
-use serde_json::value::RawValue;
 
 use crate::commands::export::Snapshot;
 use crate::commands::plans::secrets::Implied;

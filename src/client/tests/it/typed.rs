@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
+use llm_config_values::json::RawValue;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use crate::support::*;
 

@@ -49,14 +49,28 @@ fn inline_change(effect: &Effect, values: &[Option<Tree>; 2]) -> Option<Markup> 
 
 /// Renders an effect, labeled with its environments except the `unused` ones.
 pub(super) fn render(effect: &Effect, unused: &[Environment]) -> Markup {
+    html! {
+        (labels(effect, unused))
+        @if effect.before.entry != effect.after.entry { (stable_change(effect)) }
+        @if effect.before.rollout != effect.after.rollout { (rollout_change(effect)) }
+    }
+}
+
+/// Like [`render`], but without a diff.
+pub(super) fn render_summary(effect: &Effect, unused: &[Environment]) -> Markup {
+    html! {
+        (labels(effect, unused))
+        p.notice.warn { "This key's changes are too large to show in full. " (change::summary(effect)) }
+    }
+}
+
+fn labels(effect: &Effect, unused: &[Environment]) -> Markup {
     let labels = effect.environments.iter().filter(|environment| !unused.contains(environment));
     html! {
         p {
             @for environment in labels { (badge(environment.as_str(), environment)) " " }
             @if effect.before.entry.is_some() && effect.after.entry.is_none() { (badge("bad", "deleted")) }
         }
-        @if effect.before.entry != effect.after.entry { (stable_change(effect)) }
-        @if effect.before.rollout != effect.after.rollout { (rollout_change(effect)) }
     }
 }
 

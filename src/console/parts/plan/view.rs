@@ -16,6 +16,8 @@ use crate::ui::widgets::{hidden, key_name, next_page, text};
 const KEYS_MAX: usize = 50;
 /// A page ends after the key whose values exceed this total.
 const PAGE_BYTES_MAX: usize = 512 << 10;
+/// A key can change in 100 environments. After values of this total, its changes are only summarized.
+const CARD_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct PlanView<'a> {
     pub(crate) plan: &'a Plan,
@@ -62,6 +64,14 @@ impl<'a> PlanView<'a> {
         let target = Target::of(&card.address);
         // Advice would repeat an outage as a possible problem, and distract from it.
         let has_outage = card.notices.iter().any(|notice| is_outage(notice));
+        let mut bytes = 0;
+        let effects = card.effects.iter().map(|change| {
+            let has_room = bytes <= CARD_BYTES_MAX;
+            bytes += effect::size(change);
+            let render = if has_room { effect::render } else { effect::render_summary };
+            render(change, &self.plan.unused_environments)
+        });
+        let effects = Vec::from_iter(effects);
         html! {
             div.card.plan {
                 div.heading {
@@ -71,7 +81,7 @@ impl<'a> PlanView<'a> {
                 }
                 @for found in &card.notices { (notice(found)) }
                 @if !self.is_past && !has_outage { @if let Some(first) = card.effects.first() { (effect::advice(call, &target, first).await) } }
-                @for change in &card.effects { (effect::render(change, &self.plan.unused_environments)) }
+                @for change in effects { (change) }
             }
         }
     }
