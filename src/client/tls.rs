@@ -1,8 +1,6 @@
 //! TLS options. They are validated when the client is created.
 
 use std::fmt;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -154,14 +152,8 @@ impl TlsOptions {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    let failure = |reason: &dyn fmt::Display| invalid(&format!("{}: {reason}", path.display()));
-    let file = File::open(path).map_err(|error| failure(&error))?;
-    let mut content = Vec::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content).map_err(|error| failure(&error))?;
-    if content.len() as u64 > FILE_BYTES_MAX {
-        return Err(failure(&format!("file exceeds {FILE_BYTES_MAX} bytes")));
-    }
-    Ok(content)
+    let text = llm_config_text::read_pem_file(path, FILE_BYTES_MAX);
+    text.map(String::into_bytes).map_err(|error| invalid(&format!("{}: {error}", path.display())))
 }
 
 fn invalid(reason: &str) -> Error {

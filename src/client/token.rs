@@ -191,12 +191,9 @@ fn stamp(path: &Path) -> std::io::Result<Stamp> {
 /// the next check.
 fn read(path: &Path) -> Result<(MetadataValue<Ascii>, Stamp), String> {
     let file = path.display();
-    let unreadable = |error: std::io::Error| format!("{file}: {error}");
-    let stamp = stamp(path).map_err(unreadable)?;
-    if stamp.bytes > FILE_BYTES_MAX {
-        return Err(format!("{file} is too large for a token ({} bytes)", stamp.bytes));
-    }
-    let text = std::fs::read_to_string(path).map_err(unreadable)?;
+    let stamp = stamp(path).map_err(|error| format!("{file}: {error}"))?;
+    let text = llm_config_text::read_file(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("{file}: {error}"))?;
     let value = header(text.trim()).map_err(|reason| format!("{file}: {reason}"))?;
     Ok((value, stamp))
 }
@@ -260,7 +257,7 @@ mod tests {
     fn reloads_file_after_rejection() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
-        std::fs::write(&path, "one\n").unwrap();
+        std::fs::write(&path, "\u{feff}one\r\n").unwrap();
         let bearer = Bearer::new(&Token::file(path.clone())).unwrap();
         let first = bearer.credential();
         assert_eq!(text(&first), "Bearer one");

@@ -1,7 +1,6 @@
 //! An HTTP client for the issuer, with a timeout and a response size limit. It does not follow
 //! redirects, so requests only go to the configured issuer.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -101,15 +100,11 @@ impl Remote {
 
 /// Reads a client secret or a bearer token.
 pub(super) fn read_credential(path: &Path) -> Result<Zeroizing<String>, String> {
-    let mut text = Zeroizing::new(String::new());
-    std::fs::File::open(path)
-        .and_then(|file| file.take(TOKEN_BYTES_MAX as u64 + 1).read_to_string(&mut text))
+    let text = llm_config_text::read_file(path, TOKEN_BYTES_MAX as u64)
+        .map(Zeroizing::new)
         .map_err(|error| format!("{}: {error}", path.display()))?;
-    if text.trim().is_empty() || text.len() > TOKEN_BYTES_MAX {
-        return Err(format!(
-            "{}: file is empty or larger than {TOKEN_BYTES_MAX} bytes",
-            path.display()
-        ));
+    if text.trim().is_empty() {
+        return Err(format!("{}: file is empty", path.display()));
     }
     Ok(Zeroizing::new(text.trim().to_owned()))
 }

@@ -1,7 +1,6 @@
 //! Loads the issuer's key set from a file, a URL or the discovered `jwks_uri`.
 
 use std::fmt;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -58,16 +57,10 @@ impl fmt::Display for Source {
 }
 
 pub(super) fn read_now(path: &Path) -> Result<Vec<u8>, String> {
-    let unreadable = |error: std::io::Error| {
+    let text = llm_config_text::read_file(path, SET_BYTES_MAX as u64);
+    text.map(String::into_bytes).map_err(|error| {
         format!("failed to read file ({error}); specify the path to the issuer's key set (JWKS)")
-    };
-    let mut text = Vec::new();
-    let file = std::fs::File::open(path).map_err(unreadable)?;
-    file.take(SET_BYTES_MAX as u64 + 1).read_to_end(&mut text).map_err(unreadable)?;
-    if text.len() > SET_BYTES_MAX {
-        return Err(format!("key set is larger than {SET_BYTES_MAX} bytes"));
-    }
-    Ok(text)
+    })
 }
 
 /// Returns the file's modification time and size, or `None` if it does not exist.

@@ -20,16 +20,6 @@ pub mod yaml;
 
 pub use typos::{closest_name, json_problem, likely_cause};
 
-/// Parses a positive duration such as `45s`, `30m`, `12h` or `90d`.
-#[must_use]
-pub fn duration_seconds(text: &str) -> Option<u64> {
-    let units = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
-    let (digits, unit) =
-        units.into_iter().find_map(|(name, unit)| Some((text.strip_suffix(name)?, unit)))?;
-    let number: u64 = digits.parse().ok().filter(|_| !digits.starts_with('+'))?;
-    number.checked_mul(unit).filter(|seconds| *seconds > 0)
-}
-
 /// Quotes a name for a command that the user can paste into a shell.
 #[must_use]
 pub fn shell_quoted(name: &str) -> String {

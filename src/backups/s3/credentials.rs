@@ -5,6 +5,7 @@ use http::{HeaderValue, Method, StatusCode, Uri};
 use object_store::client::HttpRequest;
 
 const ECS_AGENT: &str = "169.254.170.2";
+const TOKEN_BYTES_MAX: u64 = 64 << 10;
 const METADATA_HEADER: &str = "x-aws-ec2-metadata-token";
 
 /// The settings of the services that provide credentials.
@@ -44,8 +45,9 @@ impl CredentialServices {
     pub(super) fn authorize(&self, request: &mut HttpRequest) -> Result<(), String> {
         let Some(file) = self.token_file(request) else { return Ok(()) };
         let problem = |reason| format!("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE {file}: {reason}");
-        let token = std::fs::read_to_string(file).map_err(|error| problem(error.to_string()))?;
-        let token = HeaderValue::from_str(token.trim_start_matches('\u{feff}').trim())
+        let token = llm_config_text::read_file(file, TOKEN_BYTES_MAX)
+            .map_err(|error| problem(error.to_string()))?;
+        let token = HeaderValue::from_str(token.trim())
             .map_err(|_| problem("the token contains an invalid character".to_owned()))?;
         request.headers_mut().insert(AUTHORIZATION, token);
         Ok(())

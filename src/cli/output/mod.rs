@@ -248,12 +248,7 @@ pub(crate) fn with_option_names(message: &str) -> String {
 }
 
 pub(crate) fn bytes(number: f64) -> String {
-    let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    let largest_unit = units.iter().find(|(_, shift)| number >= (1_u64 << shift) as f64);
-    match largest_unit {
-        Some((unit, shift)) => format!("{:.1} {unit}", number / (1_u64 << shift) as f64),
-        None => format!("{number:.0} B"),
-    }
+    llm_config_units::format_size(number as u64)
 }
 
 pub(crate) fn entries(count: usize) -> String {

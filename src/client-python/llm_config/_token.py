@@ -130,7 +130,7 @@ def _read(path: Path) -> tuple[str, tuple[int, int]]:
         if stamp[1] > FILE_BYTES_MAX:
             raise InvalidOption(f"token_file: {path} is too large for a token ({stamp[1]} bytes)")
         with path.open("rb") as file:
-            return file.read(FILE_BYTES_MAX).decode("ascii", "replace").strip(), stamp
+            return file.read(FILE_BYTES_MAX).decode("utf-8-sig", "replace").strip(), stamp
     except OSError as error:
         raise InvalidOption(f"token_file: {path}: {error.strerror or error}") from error
 

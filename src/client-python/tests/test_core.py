@@ -125,7 +125,7 @@ def test_rejected_token_is_not_resent_until_changed(clock: Clock, tmp_path: Path
 
     tokens: list[str] = []
     file = tmp_path / "token"
-    file.write_text("old")
+    file.write_text("old\r\n", encoding="utf-8-sig")
     core = Core(Options(endpoints="a:1", token_file=file))
     for _ in range(10):
         with pytest.raises(Unauthenticated):

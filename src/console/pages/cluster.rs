@@ -3,13 +3,14 @@
 use llm_config_api::http::HandlerResult;
 use llm_config_api_types::UpgradeView;
 use llm_config_service::{NodeHealth, Usage};
+use llm_config_units::format_size;
 use maud::{Markup, html};
 
 use crate::links::link;
 use crate::parts::health::{Health, tolerance};
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
-use crate::ui::widgets::{absolute_time, badge, meter, relative_time, size, table, text};
+use crate::ui::widgets::{absolute_time, badge, meter, relative_time, table, text};
 
 /// Auto-refresh interval in seconds. Auto-refresh is off by default because it makes the page
 /// harder to read.
@@ -72,10 +73,10 @@ fn usage(label: &str, usage: Option<Usage>) -> Markup {
     html! {
         @match usage {
             None => "unknown",
-            Some(usage) if usage.total_bytes == 0 => { (size(usage.used_bytes)) ", no limit" }
+            Some(usage) if usage.total_bytes == 0 => { (format_size(usage.used_bytes)) ", no limit" }
             Some(usage) => {
                 (meter(label, usage.used_bytes, usage.total_bytes))
-                small { (size(usage.used_bytes)) " of " (size(usage.total_bytes)) " (" (usage.percent()) "%)" }
+                small { (format_size(usage.used_bytes)) " of " (format_size(usage.total_bytes)) " (" (usage.percent()) "%)" }
             }
         }
     }
@@ -93,7 +94,7 @@ fn backup_row(node: &NodeHealth) -> [Markup; 5] {
     [
         text(node.member.id),
         time(backups.created_at_s, "none"),
-        html! { @if has_backup { (size(backups.bytes)) } },
+        html! { @if has_backup { (format_size(backups.bytes)) } },
         html! {
             @if !backups.failure.is_empty() { (badge("bad", "failed")) small { (text(&backups.failure)) } }
             @else if has_backup { (badge("good", "succeeded")) }

@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use llm_config_domain::Environment;
 use llm_config_domain::effects::Point;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_values::duration_seconds;
+use llm_config_units::parse_seconds;
 use maud::{Markup, html};
 
 use crate::links::{link, revision_link};
@@ -33,7 +33,7 @@ pub(super) fn read(call: &ConsoleCall, field: &'static str) -> Result<Option<Poi
 }
 
 fn parse(typed: &str, now_ms: u64) -> Option<u64> {
-    if let Some(seconds) = duration_seconds(typed) {
+    if let Some(seconds) = parse_seconds(typed) {
         return Some(now_ms.saturating_sub(seconds.saturating_mul(1_000)));
     }
     // The console's own times end like this, and users copy them.

@@ -7,11 +7,12 @@ use llm_config_api_types::OffSiteBackups;
 use llm_config_replica::{Role, Status};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{ClusterHealth, NodeHealth, Usage, UsageLevel};
+use llm_config_units::format_size;
 use maud::{Markup, html};
 
 use super::attention::{Banner, alert_runbook};
 use crate::request::ConsoleCall;
-use crate::ui::widgets::{relative_time, size, text, truncate};
+use crate::ui::widgets::{relative_time, text, truncate};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -147,8 +148,7 @@ impl Health {
         let nodes = self
             .nodes(|node| high(node).is_some_and(|usage| !is_full || usage.level == worst.level))?;
         let state = if is_full { "full" } else { "filling up" };
-        let meaning =
-            html! { (worst.percent()) "% of " (size(worst.total_bytes)) " is used. " (advice) };
+        let meaning = html! { (worst.percent()) "% of " (format_size(worst.total_bytes)) " is used. " (advice) };
         let banner =
             warning(format!("{name} is {state} on {nodes}"), meaning, "StorageNearCapacity");
         Some(Banner { is_critical: worst.level >= UsageLevel::Critical, ..banner })

@@ -261,13 +261,6 @@ pub(crate) fn meter(label: &str, used: u64, total: u64) -> Markup {
     html! { meter aria-label=(label) value=(used) max=(total) low=(total / 10 * 8) high=(total / 10 * 9) optimum="0" {} }
 }
 
-/// Formats a size, such as "1.5 GiB".
-pub(crate) fn size(bytes: u64) -> String {
-    let power = (bytes.max(1).ilog2() / 10).min(4) as usize;
-    let number = bytes as f64 / (1_u64 << (10 * power)) as f64;
-    format!("{number:.*} {}", power.min(1), ["B", "KiB", "MiB", "GiB", "TiB"][power])
-}
-
 pub(crate) fn updated_by(entry: &Entry) -> Markup {
     // A proposal is closed by its last approver, not by its author.
     let is_proposal = proposal_link(&entry.address).is_some();

@@ -1,9 +1,9 @@
 //! Reads, parses and validates certificate, key and CA files.
 
 use std::hash::BuildHasher;
-use std::io::Read as _;
 use std::sync::Arc;
 
+use llm_config_text::Error as TextError;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -26,14 +26,14 @@ const CA_HINT: &str = "provide one or more CA certificates";
 
 impl File {
     pub(crate) fn read(&self) -> Result<Vec<u8>, TlsError> {
-        let unreadable = |source| TlsError::Unreadable { file: self.clone(), source };
-        let file = std::fs::File::open(&self.path).map_err(unreadable)?;
-        let mut bytes = Vec::new();
-        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(TlsError::TooLarge { file: self.clone(), max: FILE_BYTES_MAX });
-        }
-        Ok(bytes)
+        let text = llm_config_text::read_pem_file(&self.path, FILE_BYTES_MAX);
+        text.map(String::into_bytes).map_err(|error| match error {
+            TextError::Io(source) => TlsError::Unreadable { file: self.clone(), source },
+            TextError::TooLarge { bytes_max } => {
+                TlsError::TooLarge { file: self.clone(), max: bytes_max }
+            }
+            other => self.unusable(other.to_string()),
+        })
     }
 
     fn not_pem(&self, what: &'static str, hint: &'static str) -> TlsError {

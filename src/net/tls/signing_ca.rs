@@ -38,9 +38,9 @@ impl SigningCa {
     /// incomplete or not currently valid.
     pub fn load(files: &Files) -> Result<Self, TlsError> {
         let file = &files.certificate;
-        let mut chain = file.certificates(&read_text(file)?, CHAIN_HINT)?;
+        let mut chain = file.certificates(&file.read()?, CHAIN_HINT)?;
         let expires_at_s = check_chain(&chain).map_err(|reason| file.unusable(reason))?;
-        let key = files.key.private_key(&read_text(&files.key)?)?;
+        let key = files.key.private_key(&files.key.read()?)?;
         match CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()) {
             Ok(_) => {}
             Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
@@ -66,7 +66,7 @@ impl SigningCa {
     /// # Errors
     /// See [`TlsError`].
     pub fn is_trusted_by(&self, bundle: &File) -> Result<bool, TlsError> {
-        let trusted = bundle.root_store(&read_text(bundle)?)?;
+        let trusted = bundle.root_store(&bundle.read()?)?;
         Ok(self.root_store().roots.iter().any(|root| trusted.roots.contains(root)))
     }
 
@@ -91,11 +91,6 @@ impl SigningCa {
         roots.add_parsable_certificates([self.root.clone()]);
         roots
     }
-}
-
-fn read_text(file: &File) -> Result<Vec<u8>, TlsError> {
-    let bytes = file.read()?;
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
 }
 
 /// Returns the chain's earliest expiry time.

@@ -1,22 +1,12 @@
 //! Reads the operator's text files, and quotes values for the generated ones.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Reads a small UTF-8 file. Errors never include its contents.
+/// Reads a small file. Errors never include its contents.
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("file is larger than {FILE_BYTES_MAX} bytes"));
-    }
-    let text = String::from_utf8(bytes).map_err(|_| "file is not encoded as UTF-8".to_owned())?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    llm_config_text::read_file(path, FILE_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// Quotes a value so that sh and systemd both read it literally. Simple values stay unquoted,

@@ -1,24 +1,20 @@
 //! Tokens that an operator provides in a file: the bootstrap token and the join token.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use http::HeaderMap;
 
 use super::token::{bearer, fingerprint};
 
+const FILE_BYTES_MAX: u64 = 64 << 10;
 const TEXT_BYTES_MIN: usize = 32;
 const TEXT_BYTES_MAX: usize = 256;
 
 /// Reads a token. Errors never include the file's contents.
 pub fn read_token_file(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let file = File::open(path).map_err(|error| format!("{error}; specify a readable file"))?;
-    file.take(64 << 10)
-        .read_to_string(&mut text)
-        .map_err(|error| format!("{error}; the file must contain a single token"))?;
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let text = llm_config_text::read_file(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("{error}; specify a readable file with a single token"))?;
+    let token = text.trim();
     let is_valid = (TEXT_BYTES_MIN..=TEXT_BYTES_MAX).contains(&token.len())
         && token.bytes().all(|byte| byte.is_ascii_graphic())
         && !token.contains('.');

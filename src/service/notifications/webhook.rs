@@ -1,7 +1,6 @@
 //! Signs requests as specified by Standard Webhooks, and sends them. The URL and the secret are
 //! credentials, so errors include neither them nor the response body.
 
-use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use super::message;
 use crate::settings::WebhookSettings;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-const FILE_BYTES_MAX: usize = 4_096;
+const FILE_BYTES_MAX: u64 = 4_096;
 const SECRET_BYTES_MIN: usize = 24;
 
 /// The configured receiver. Its files are read for each request, so they can be rotated.
@@ -99,13 +98,9 @@ fn read<T>(
     path: &Path,
     parse: fn(&str) -> Result<T, &'static str>,
 ) -> Result<T, String> {
-    let mut text = Zeroizing::new(String::new());
-    std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_string(&mut text))
+    let text = llm_config_text::read_file(path, FILE_BYTES_MAX)
+        .map(Zeroizing::new)
         .map_err(|error| format!("{flag}: {error}; specify the path of a readable file"))?;
-    if text.len() > FILE_BYTES_MAX {
-        return Err(format!("{flag}: the file is larger than {FILE_BYTES_MAX} bytes"));
-    }
     parse(text.trim()).map_err(|expected| format!("{flag}: the file must contain {expected}"))
 }
 

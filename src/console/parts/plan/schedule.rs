@@ -4,7 +4,7 @@ use std::slice;
 
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Intent, Plan, StartRolloutRequest, Target};
-use llm_config_values::duration_seconds;
+use llm_config_units::parse_seconds;
 use llm_config_values::rollout::{Labels, Rollout, labels};
 use maud::{Markup, html};
 use serde_json::Number;
@@ -85,7 +85,7 @@ pub(crate) fn read(call: &ConsoleCall) -> Result<StartRolloutRequest> {
         "" => Ok(None),
         text => match text.parse::<u32>() {
             Ok(minutes @ 1..) => Ok(Some(u64::from(minutes) * 60)),
-            _ => duration_seconds(text).map(Some).ok_or_else(|| {
+            _ => parse_seconds(text).map(Some).ok_or_else(|| {
                 invalid(field, "must be a positive integer, or a duration such as 30s or 2h")
             }),
         },
