@@ -10,7 +10,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde::Deserialize;
 
-use super::{Authorization, NAMESPACE, Reads, Remote, Status, etcd, name};
+use super::{Authorization, Reads, Remote, Status, etcd, name, namespace};
 
 #[derive(Debug, Clone)]
 pub struct Link {
@@ -100,5 +100,5 @@ pub fn client() -> Client<HttpConnector, Full<Bytes>> {
 }
 
 fn path(key: usize) -> String {
-    format!("/api/v1/configs/{}/{}", NAMESPACE.replace('/', "%2F"), name(key))
+    format!("/api/v1/configs/{}/{}", namespace(key).replace('/', "%2F"), name(key))
 }

@@ -10,7 +10,7 @@ use v1::cluster_service_client::ClusterServiceClient;
 use v1::config_service_client::ConfigServiceClient;
 
 use super::remote::Connection;
-use super::{NAMESPACE, Reads, Status, Watch, name};
+use super::{NAMESPACE, Reads, Status, Watch, name, namespace};
 use crate::values::number_in;
 
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ impl Link {
     }
 
     pub async fn put(&mut self, key: usize, value: Bytes) -> anyhow::Result<()> {
-        let (namespace, key) = (NAMESPACE.to_owned(), name(key));
+        let (namespace, key) = (namespace(key), name(key));
         let idempotency_key = uuid::Uuid::now_v7().to_string();
         let request =
             v1::SetRequest { namespace, key, value, idempotency_key, ..Default::default() };
@@ -42,7 +42,7 @@ impl Link {
             Reads::Linearizable => v1::Consistency::Linearizable,
         };
         let read = v1::ReadOptions { consistency: consistency.into(), ..Default::default() };
-        let (namespace, key) = (NAMESPACE.to_owned(), name(key));
+        let (namespace, key) = (namespace(key), name(key));
         let request = v1::GetRequest { namespace, key, read: Some(read), ..Default::default() };
         self.config.get(request).await?;
         Ok(())

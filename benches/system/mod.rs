@@ -21,8 +21,9 @@ pub use self::remote::{Authorization, Remote};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const GRPC_ONLY: &str = "this operation is only supported over gRPC";
-/// The namespace that contains all benchmark keys.
+/// The namespace that contains the first [`NAMESPACE_KEYS`] benchmark keys.
 pub const NAMESPACE: &str = "bench/load";
+const NAMESPACE_KEYS: usize = 50_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -189,6 +190,14 @@ pub async fn choose(
     }
     anyhow::ensure!(!selected.is_empty(), "no node matches {target:?}");
     Ok(selected)
+}
+
+/// Returns the namespace of a key. The 100 MB of `full-store` don't fit into one.
+fn namespace(key: usize) -> String {
+    match key / NAMESPACE_KEYS {
+        0 => NAMESPACE.to_owned(),
+        number => format!("{NAMESPACE}-{number}"),
+    }
 }
 
 fn name(key: usize) -> String {

@@ -56,6 +56,12 @@ pub enum ValueOrigin {
 }
 
 impl Entry {
+    /// Returns the size of what applications load besides the key, or `None` for a tombstone.
+    pub fn served_bytes(&self) -> Option<usize> {
+        let user_bytes: usize = self.rollout_users().iter().map(String::len).sum();
+        Some(self.value.as_ref()?.size() + user_bytes)
+    }
+
     /// Returns the ID of the rollout that this version belongs to, or whose promotion wrote it.
     pub fn rollout_id(&self) -> Option<u64> {
         self.rollout.as_ref().map(|lifecycle| lifecycle.id).filter(|id| *id > 0)

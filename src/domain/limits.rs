@@ -90,10 +90,16 @@ pub const EVICTIONS_PER_COMMAND_MAX: usize = 64;
 
 /// The maximum number of layers in a read.
 pub const LAYERS_MAX: usize = 4;
-/// The maximum number of entries in a resolved namespace.
-pub const RESOLVE_ENTRIES_MAX: usize = 100_000;
-/// The maximum total size of the keys and values in a resolved namespace.
-pub const RESOLVE_BYTES_MAX: usize = 64 << 20;
+/// The number of entries that writes can give one environment of a namespace, including inherited
+/// entries. The service enforces it, not the state machine.
+pub const SERVED_ENTRIES_MAX: usize = 100_000;
+/// Like [`SERVED_ENTRIES_MAX`], for the total size of the keys and values.
+pub const SERVED_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of entries in a resolved namespace. It has room for two transactions that other
+/// nodes admit while one node fills the namespace.
+pub const RESOLVE_ENTRIES_MAX: usize = SERVED_ENTRIES_MAX + 2 * TXN_OPS_MAX;
+/// Like [`RESOLVE_ENTRIES_MAX`], for the total size of the keys and values.
+pub const RESOLVE_BYTES_MAX: usize = SERVED_BYTES_MAX + 2 * COMMAND_BYTES_MAX;
 /// The maximum total size of the stored entries that a plan compares.
 pub const PLAN_BYTES_MAX: usize = 64 << 20;
 

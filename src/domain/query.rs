@@ -569,10 +569,8 @@ pub fn resolve<R: Reader + ?Sized>(
             let entry = referenced_version(reader, &address, version)?;
             let (rollout_id, rollout_users) = (entry.rollout_id(), entry.rollout_users().to_vec());
             let rollout_guarded = entry.rollout_guarded();
+            size += address.key.as_str().len() + entry.served_bytes().unwrap_or(0);
             if let Some(value) = entry.value.map(Value::detached) {
-                size += address.key.as_str().len()
-                    + value.size()
-                    + rollout_users.iter().map(String::len).sum::<usize>();
                 let Address { namespace, key, environment } = address;
                 by_key.insert(
                     key.clone(),

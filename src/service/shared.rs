@@ -25,6 +25,7 @@ use crate::rollouts::{Assessments, RolloutUrgencies, RolloutWrites};
 use crate::secrets::index::KeyIndex;
 use crate::watch::{WatchHub, WatchLimits};
 use crate::workflows::Workflows;
+use crate::write::NamespaceSizes;
 
 pub(crate) type EntryAtRevision = (Option<Arc<Entry>>, u64);
 
@@ -33,6 +34,7 @@ pub struct Shared {
     pub(crate) cache: Arc<Cache>,
     pub(crate) resolved: ResolveCache,
     pub(crate) summaries: Summaries,
+    pub(crate) namespace_sizes: NamespaceSizes,
     pub(crate) hub: Arc<WatchHub>,
     pub(crate) clients: Clients,
     pub(crate) outcomes: Outcomes,
@@ -63,6 +65,7 @@ impl Shared {
             resolved: ResolveCache::new(Arc::clone(&cache)),
             cache,
             summaries: Summaries::new(),
+            namespace_sizes: NamespaceSizes::new(),
             hub: WatchHub::new(watch, Arc::clone(&metrics)),
             clients: Clients::default(),
             outcomes: Outcomes::default(),
@@ -160,6 +163,7 @@ impl Observer for Shared {
         self.rollout_writes.applied(changes);
         self.rollout_urgencies.applied(changes);
         self.summaries.applied(changes);
+        self.namespace_sizes.applied(changes);
         self.update_cache(revision, |cache| cache.applied(changes));
         self.hub.publish(revision, changes);
     }
@@ -183,6 +187,7 @@ impl Observer for Shared {
         self.rollout_writes.increment();
         self.rollout_urgencies.reset();
         self.summaries.reset();
+        self.namespace_sizes.reset();
         self.resolved.clear();
         self.update_cache(revision, Cache::reset);
         self.hub.reset(revision);

@@ -26,6 +26,7 @@ mod live;
 mod master_keys;
 mod members;
 mod members_crash;
+mod namespace_limit;
 mod origins;
 mod outbound;
 mod prepare;

@@ -21,7 +21,7 @@ use llm_config_service::{Admitted, AuthRequest, Denied, Service};
 use tokio::time::timeout_at;
 use tonic::body::Body as TonicBody;
 
-use super::{REQUEST_BYTES_MAX, error};
+use super::{REQUEST_BYTES_MAX, error, nested_messages};
 use crate::request_id::RequestId;
 
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -73,6 +73,8 @@ where
         Err(_) => Err(ServiceError::invalid("message", "read timed out")),
     };
     let message = read.map_err(denied(rate_limit))?;
+    let request = message.get(PREFIX_BYTES..).unwrap_or_default();
+    nested_messages::check(parts.uri.path(), request).map_err(denied(rate_limit))?;
     Ok(AdmittedCall { caller, message, permit, rate_limit })
 }
 

@@ -17,6 +17,7 @@ mod gateway;
 mod identity;
 mod large_response;
 mod metadata;
+mod nested_messages;
 mod off_site;
 mod options;
 mod plan;
@@ -45,8 +46,8 @@ pub use tonic_health::server::HealthReporter;
 const REVISION: &str = "x-config-revision";
 /// The maximum command size, plus headroom for the other message fields.
 const REQUEST_BYTES_MAX: usize = limits::COMMAND_BYTES_MAX + (64 << 10);
-/// The maximum size of a resolved namespace, plus headroom for the other message fields.
-const RESPONSE_BYTES_MAX: usize = limits::RESOLVE_BYTES_MAX + (16 << 20);
+/// The maximum size of a resolved namespace, plus headroom for the other fields of each entry.
+const RESPONSE_BYTES_MAX: usize = 2 * limits::RESOLVE_BYTES_MAX;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 pub fn is_grpc(headers: &HeaderMap) -> bool {

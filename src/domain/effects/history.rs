@@ -164,8 +164,12 @@ pub fn keys<R: Reader + ?Sized>(
         let range = (crate::keys::in_deleted_heads(&from), crate::keys::in_deleted_heads(&to));
         // These have a limit of their own, and must not make a large namespace too large.
         deleted.extend(store::first(reader, range, max, read)?);
-        found.extend(store::first(reader, (from, to), max, read)?);
-        Rejection::check_capacity("number of compared keys", found.len() as u64, max as u64)?;
+        found.extend(store::first(reader, (from, to), max + 1, read)?);
+        if found.len() > max {
+            let what = "number of compared keys".into();
+            let size = found.len() as u64;
+            return Err(Rejection::TooLarge { what, size, limit: max as u64 }.into());
+        }
     }
     found.extend(deleted);
     Ok(found)

@@ -23,7 +23,7 @@ impl Service {
         self.authorize(context, if is_author { &author_needs } else { &needs }).await?;
         self.catch_up(context.deadline).await?;
         check_plaintexts(&operation, choices, &self.secrets_in(&operation, choices)?)?;
-        self.check_values(context, &operation).await?.reject_or_defer(false)?;
+        self.check_write(context, &operation).await?;
         self.valid_command(context, operation, None)?;
         self.on_view(context, move |view, revision| {
             let succeeded = failed_comparison(view, &txn)?.is_none();

@@ -255,7 +255,7 @@ impl Service {
     async fn encrypted(&self, context: &Context, txn: &Txn, is_secret: &[bool]) -> Result<Txn> {
         let mut operation = Operation::Txn(txn.clone());
         if is_secret.contains(&true) {
-            self.check_values(context, &operation).await?.reject_or_defer(false)?;
+            self.check_write(context, &operation).await?;
             operation = self.sealed(context, operation, is_secret).await?;
         }
         let Operation::Txn(txn) = operation else {

@@ -118,7 +118,7 @@ impl Service {
                 None => self.for_validation(context, &draft.txn).await?,
                 Some(_) => Operation::Txn(draft.txn.clone()),
             };
-            self.check_values(context, &operation).await?.reject_or_defer(false)?;
+            self.check_write(context, &operation).await?;
         }
         if let Some(error) = failure {
             return Err(error.clone());

@@ -302,7 +302,7 @@ impl Service {
         let operation = Operation::Txn(txn.clone());
         let sets = txn.success.len();
         check_plaintexts(&operation, &vec![None; sets], &vec![false; sets])?;
-        self.check_values(context, &operation).await?.reject_or_defer(false)?;
+        self.check_write(context, &operation).await?;
         Ok(proposal)
     }
 }

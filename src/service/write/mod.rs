@@ -1,6 +1,7 @@
 //! The write path that entries, proposals and rollouts share. It validates values, and retries
 //! commands that were built from stale state.
 
+mod capacity;
 pub(crate) mod requests;
 mod unfinalized;
 mod validate;
@@ -15,6 +16,7 @@ use llm_config_domain::{
 };
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::capacity::NamespaceSizes;
 use crate::core::{ATTEMPTS_MAX, Commit};
 use crate::error::{Result, ServiceError, unexpected};
 use crate::schemas::check::SchemaCheck;
@@ -48,6 +50,10 @@ impl Service {
             if command.basis().is_some() && !self.supports(Feature::Effects)? {
                 self.check_basis(context, &mut command).boxed().await?;
             }
+            let _room = match violation {
+                None => Some(self.reserve_room(context, &command.operation).await?),
+                Some(_) => None,
+            };
             let rejection = match self.submit(context, command.checked_by(check.schemas())).await? {
                 Ok(commit) => return Ok(commit),
                 Err(rejection) => rejection,
@@ -77,6 +83,13 @@ impl Service {
             return Err(ServiceError::invalid("key", reason));
         }
         Err(ServiceError::overloaded("too many concurrent changes to the entry or its schema"))
+    }
+
+    /// Fails if the values or their size would keep an operation from being written now. Dry runs,
+    /// plans and proposals use this.
+    pub(crate) async fn check_write(&self, context: &Context, operation: &Operation) -> Result<()> {
+        self.check_values(context, operation).await?.reject_or_defer(false)?;
+        self.reserve_room(context, operation).await.map(drop)
     }
 
     /// Submits a command that was built from the current state. Returns `None` if the state changed
