@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
+use openraft::storage::RaftStateMachine as _;
 use rocksdb::Cache;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -114,7 +115,7 @@ pub(crate) async fn open_storage(
         }
         Ok((state, log, identity_copy))
     };
-    let (state, log, new_identity) = platform::spawn_blocking(open)
+    let (mut state, mut log, new_identity) = platform::spawn_blocking(open)
         .await
         .map_err(|error| StartError::Runtime(error.to_string()))?
         .map_err(|error| StartError::storage(&root, &error))?;
@@ -126,6 +127,11 @@ pub(crate) async fn open_storage(
             "{}: cluster ID mismatch: the identity file has {owner}, but the data belongs to cluster {stored}; restore the directory",
             root.display()
         )));
+    }
+    let storage_error = |error| StartError::storage(&root, &error);
+    let snapshot = state.get_current_snapshot().await.map_err(storage_error)?;
+    if let Some(log_id) = snapshot.and_then(|snapshot| snapshot.meta.last_log_id) {
+        log.purge_replaced_tail(log_id).await.map_err(storage_error)?;
     }
     Ok((state, log))
 }

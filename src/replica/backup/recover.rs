@@ -140,7 +140,7 @@ pub fn recover(
 fn check_watermark(directory: &Directory, log: &Inspection, warnings: &mut Vec<String>) {
     let log_end = Position { vote: log.vote, last_log_id: log.last };
     let result = Watermark::open_read_only(&directory.watermark())
-        .and_then(|watermark| watermark.check(log_end));
+        .and_then(|watermark| watermark.check(log_end, log.purged));
     match result {
         Err(error) if error.kind() != io::ErrorKind::NotFound => warnings.push(error.to_string()),
         Ok(()) | Err(_) => {}

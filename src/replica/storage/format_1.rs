@@ -106,7 +106,7 @@ fn remove_copy(log_dir: &Path) -> io::Result<()> {
 fn copy(old: &RocksEngine, directory: &Directory) -> io::Result<()> {
     let log_state = log::inspect(old)?;
     let position = Position { vote: log_state.vote, last_log_id: log_state.last };
-    Watermark::open(&directory.watermark())?.check(position)?;
+    Watermark::open(&directory.watermark())?.check(position, log_state.purged)?;
     let log_dir = directory.log();
     // Clean up after any previously interrupted copy.
     remove_copy(&log_dir)?;

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use super::engine::{Engine, Op};
 use super::keys;
 use super::watermark::{Position, Watermark};
-use super::writer::{Committed, Request, Writer, WriterStats};
+use super::writer::{Committed, Request, Writer, WriterStats, last_after_purge};
 use crate::error::corruption_error;
 use crate::format::codec::{
     entry_from_proto, entry_size, log_id_from_proto, log_id_to_proto, seal, unseal,
@@ -87,7 +87,7 @@ impl LogStore {
         let recent = load(engine.as_ref())?;
         let position = Position { vote: recent.vote, last_log_id: recent.last };
         if let Some(watermark) = &watermark {
-            watermark.check(position)?;
+            watermark.check(position, recent.purged)?;
         }
         let stats = Arc::new(WriterStats::default());
         let committed = Committed::default();
@@ -114,6 +114,17 @@ impl LogStore {
     pub(crate) fn range(&self) -> (Option<LogId>, Option<LogId>) {
         let recent = self.shared.recent.lock();
         (recent.purged, recent.last)
+    }
+
+    /// Completes a snapshot installation that a crash interrupted before its purge, if the log ends
+    /// before `snapshot` with entries from a later term. openraft 0.10.2 only compares the IDs, so it
+    /// would keep those entries, and leave a gap between them and the next one.
+    pub(crate) async fn purge_replaced_tail(&mut self, snapshot: LogId) -> io::Result<()> {
+        let (_, last) = self.range();
+        if last.is_some_and(|last| last > snapshot && last.index < snapshot.index) {
+            self.purge(snapshot).await?;
+        }
+        Ok(())
     }
 
     /// Returns the timestamp of the newest command near the end of the log, if it can be read.
@@ -504,7 +515,7 @@ impl RaftLogStorage<Types> for LogStore {
             let old_entries = std::mem::replace(&mut recent.entries, remaining);
             recent.bytes -= old_entries.values().map(entry_size).sum::<u64>();
             recent.purged = recent.purged.max(Some(log_id));
-            recent.last = recent.last.max(Some(log_id));
+            recent.last = Some(last_after_purge(recent.last, log_id));
         }
         self.send(Request::Purge { upto: log_id })
     }

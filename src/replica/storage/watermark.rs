@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use llm_config_proto::internal as pb;
+use openraft::LogIdOptionExt as _;
 
 use super::segments::fill;
 use crate::error::corruption_error;
@@ -107,8 +108,8 @@ impl Watermark {
         Ok(())
     }
 
-    /// Returns an error if the log is behind the watermark.
-    pub(crate) fn check(&self, log: Position) -> io::Result<()> {
+    /// Returns an error if the log, which starts after `purged`, is behind the watermark.
+    pub(crate) fn check(&self, log: Position, purged: Option<LogId>) -> io::Result<()> {
         let data_loss = |what: &str, durable: String, now: String| {
             corruption_error(format!(
                 "acknowledged data is missing: {what} {durable} was durable ({}), but the log has {now}. A \
@@ -117,7 +118,10 @@ impl Watermark {
                 self.path.display()
             ))
         };
-        if log.last_log_id < self.position.last_log_id {
+        // A snapshot can replace a shorter, uncommitted tail from a later term. The log's last ID
+        // then decreases, although no committed entry is missing.
+        let is_replaced = purged.next_index() > self.position.last_log_id.next_index();
+        if log.last_log_id < self.position.last_log_id && !is_replaced {
             let show =
                 |id: Option<LogId>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
             return Err(data_loss(
@@ -218,14 +222,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut watermark = Watermark::open(&dir.path().join("watermark")).unwrap();
         watermark.store(position(3, 10)).unwrap();
-        watermark.check(position(3, 10)).unwrap();
-        watermark.check(position(4, 5)).unwrap();
+        watermark.check(position(3, 10), None).unwrap();
+        watermark.check(position(4, 5), None).unwrap();
         for log in [Position::default(), position(3, 9), position(2, 50)] {
-            let error = watermark.check(log).unwrap_err().to_string();
+            let error = watermark.check(log, None).unwrap_err().to_string();
             assert!(error.contains("acknowledged data is missing"), "{error}");
         }
         let mut old_vote = position(3, 10);
         old_vote.vote = Some(Vote { leader_id: LeaderId::new(2, 1), committed: true });
-        assert!(watermark.check(old_vote).is_err());
+        assert!(watermark.check(old_vote, None).is_err());
+    }
+
+    #[test]
+    fn accepts_older_log_only_if_a_snapshot_is_past_the_watermark() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut watermark = Watermark::open(&dir.path().join("watermark")).unwrap();
+        watermark.store(position(3, 10)).unwrap();
+        let log = Position { vote: position(4, 0).vote, ..position(2, 50) };
+        watermark.check(log, position(2, 11).last_log_id).unwrap();
+        assert!(watermark.check(log, position(2, 9).last_log_id).is_err());
+        let old_vote = position(2, 50);
+        assert!(watermark.check(old_vote, old_vote.last_log_id).is_err());
     }
 }

@@ -57,6 +57,15 @@ pub(crate) enum Request {
     Stop,
 }
 
+/// Returns the last log ID after a purge. Only the indexes matter, because a snapshot can replace a
+/// shorter, uncommitted tail from a later term, whose ID is greater than the snapshot's.
+pub(crate) fn last_after_purge(last: Option<LogId>, upto: LogId) -> LogId {
+    match last {
+        Some(last) if last.index > upto.index => last,
+        _ => upto,
+    }
+}
+
 /// Log writer statistics.
 #[derive(Debug, Default)]
 pub(crate) struct WriterStats {
@@ -212,9 +221,7 @@ impl Writer {
                     keys::entry(0),
                     keys::entry(upto.index.saturating_add(1)),
                 ));
-                if self.position.last_log_id < Some(upto) {
-                    self.position.last_log_id = Some(upto);
-                }
+                self.position.last_log_id = Some(last_after_purge(self.position.last_log_id, upto));
             }
             Request::Stop => batch.stop = true,
         }
@@ -224,8 +231,11 @@ impl Writer {
     /// stop.
     fn commit(&mut self, mut batch: Batch) -> bool {
         // The committed entries may still be queued, so only persist a position that the log has
-        // reached.
-        let is_written = |committed: &mut LogId| Some(*committed) <= self.position.last_log_id;
+        // reached. The ID alone doesn't show that while the purge of a later term's tail is queued.
+        let last = self.position.last_log_id;
+        let is_written = |committed: &mut LogId| {
+            last.is_some_and(|last| *committed <= last && committed.index <= last.index)
+        };
         if let Some(committed) = self.committed.lock().take_if(is_written) {
             batch.ops.push(Op::Put(keys::COMMITTED, seal(&log_id_to_proto(&committed))));
         }
