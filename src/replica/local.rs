@@ -178,8 +178,8 @@ impl Local {
         self.contacts.age(id).is_some_and(|age| age <= fresh)
     }
 
-    /// Returns how long this node can go without hearing from its leader, or as the leader from a
-    /// quorum, before it reports that it has no leader. No read depends on this for its freshness.
+    /// Returns how long this node can go without evidence of a quorum before it reports that it has no
+    /// leader. No read depends on this for its freshness.
     ///
     /// Unlike in [`Self::reachable`], the whole allowance applies immediately. A leader only learns of
     /// congestion from a response that is already late, and must then resume its heartbeats.
@@ -294,6 +294,8 @@ pub(crate) struct Contacts {
     /// The [`Self::clock_ms`] time of the last contact with the leader, or 0 if there has been
     /// none.
     leader: AtomicU64,
+    /// The latest time at which a leader has reported that it had a quorum, on the same clock.
+    leader_quorum: AtomicU64,
     caught_up: Mutex<CaughtUp>,
     /// The last contact time for each node. This is updated on every message, so updating an
     /// existing entry is lock-free.
@@ -377,6 +379,7 @@ impl Contacts {
             started: Instant::now(),
             started_ms: rand::random_range(1..1 << 60),
             leader: AtomicU64::new(0),
+            leader_quorum: AtomicU64::new(0),
             caught_up: Mutex::default(),
             nodes: ArcSwap::default(),
         }
@@ -423,6 +426,19 @@ impl Contacts {
     /// Returns the time since the last accepted message from the leader.
     pub(crate) fn leader_age(&self) -> Option<Duration> {
         self.since(self.leader.load(Ordering::Relaxed))
+    }
+
+    /// Records that the leader last had a quorum `age_ms` ago.
+    pub(crate) fn record_leader_quorum(&self, age_ms: u64) {
+        self.leader_quorum.fetch_max(self.clock_ms().saturating_sub(age_ms), Ordering::Relaxed);
+    }
+
+    /// Returns the time since this node last followed a leader that had a quorum, or `None` if it
+    /// hasn't since it started. A message alone proves nothing, because a leader without a quorum
+    /// keeps sending heartbeats to the nodes that it still reaches.
+    pub(crate) fn leader_quorum_age(&self) -> Option<Duration> {
+        let quorum_age = self.since(self.leader_quorum.load(Ordering::Relaxed))?;
+        Some(quorum_age.max(self.leader_age()?))
     }
 
     /// Returns an upper bound on the age of the state, given the applied index. Contact with the
@@ -474,6 +490,22 @@ mod tests {
         contacts.record_contact(3);
         contacts.keep(&BTreeSet::from([1, 2]));
         assert!(contacts.age(1).is_some() && contacts.age(3).is_none());
+    }
+
+    #[test]
+    fn leader_messages_prove_only_the_quorum_that_they_report() {
+        let mut contacts = Contacts::new();
+        contacts.started -= Duration::from_secs(600);
+        let age_after_message = |quorum_age_ms| {
+            contacts.record_leader_quorum(quorum_age_ms);
+            contacts.record_leader_contact(None, 0);
+            contacts.leader_quorum_age().map(|age| age.as_secs() / 60)
+        };
+        assert_eq!(age_after_message(u64::MAX), None, "the leader never had a quorum");
+        assert_eq!(age_after_message(900_000), None, "the quorum predates this process");
+        assert_eq!(age_after_message(300_000), Some(5));
+        assert_eq!(age_after_message(150), Some(0));
+        assert_eq!(age_after_message(u64::MAX), Some(0), "a new leader's first message");
     }
 
     /// Returns the proof for a message sent at the current time.

@@ -225,7 +225,7 @@ impl Node {
         let timeout = self.local.contact_timeout();
         self.must_pause(self.local.node_id())
             && !self.leads()
-            && self.local.contacts.leader_age().is_some_and(|age| age <= timeout)
+            && self.local.contacts.leader_quorum_age().is_some_and(|age| age <= timeout)
     }
 
     /// Returns whether this node is out of space and cannot pause instead of blocking writes.

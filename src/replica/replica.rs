@@ -470,11 +470,11 @@ impl Replica {
         read::wait_revision(&self.inner.node, revision, deadline).await
     }
 
-    /// Returns the time since the last contact with the leader, or with a quorum if this node is
-    /// the leader. Returns `None` if there has been no contact.
+    /// Returns the time since the last contact with a leader that had a quorum, or with a quorum if
+    /// this node is the leader. Returns `None` if there has been no such contact.
     #[must_use]
     pub fn leader_contact_age(&self) -> Option<Duration> {
-        self.quorum_age().unwrap_or_else(|| self.inner.node.local.contacts.leader_age())
+        self.quorum_age().unwrap_or_else(|| self.inner.node.local.contacts.leader_quorum_age())
     }
 
     /// Returns an upper bound on the age of this node's state, or `None` if unknown. The state
@@ -540,8 +540,8 @@ impl Replica {
         last_leader.filter(|_| self.has_quorum_contact())
     }
 
-    /// Returns whether the leader is still in contact. This check is needed because openraft keeps
-    /// reporting a failed leader, and a partitioned leader keeps reporting itself.
+    /// Returns whether the leader is in contact with this node and with a quorum. This check is needed
+    /// because openraft keeps reporting a leader that has failed or has lost its quorum.
     fn has_quorum_contact(&self) -> bool {
         let timeout = self.inner.node.local.contact_timeout();
         self.leader_contact_age().is_some_and(|age| age <= timeout)

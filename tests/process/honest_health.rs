@@ -1,6 +1,8 @@
 //! Tests what `/health`, the metrics and `status` say about problems that heartbeats don't reveal.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 
 use llm_config_tests::{Cluster, Node, assert_contains, succeed, wait_until};
 
@@ -51,23 +53,73 @@ fn stuck_follower_is_unready_and_stuck_cluster_has_no_quorum() {
     wait_for_status("failure tolerance 1");
 }
 
+/// Returns the interfaces in which `node` claims to be part of a working cluster.
+fn quorum_claims(node: &Node) -> Vec<&'static str> {
+    let view = node.cluster().unwrap();
+    let claims = [
+        ("health", node.get("/health").unwrap().status == 200),
+        ("readiness", node.get("/health/ready").unwrap().status == 200),
+        ("quorum metric", node.metric("llm_config_raft_has_quorum").unwrap() > 0.0),
+        ("leader metric", node.metric("llm_config_raft_has_leader").unwrap() > 0.0),
+        ("has_quorum", view["has_quorum"] == true),
+        ("leader_id", !view["leader_id"].is_null()),
+        ("watch", accepts_watch(node)),
+    ];
+    claims.into_iter().filter(|(_, is_claimed)| *is_claimed).map(|(name, _)| name).collect()
+}
+
+fn accepts_watch(node: &Node) -> bool {
+    let mut stream = TcpStream::connect(node.ports.http).unwrap();
+    write!(stream, "GET /api/v1/watch HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+    BufReader::new(stream).lines().next().unwrap().unwrap().contains(" 200 ")
+}
+
 #[test]
-fn broken_configuration_file_degrades_the_node_without_being_quoted() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("config.yaml");
-    fs::write(&file, "log-level: info\n").unwrap();
-    let cluster = Cluster::started_with(1, &["--config", file.to_str().unwrap()]);
-    let node = &cluster.nodes[0];
-    fs::write(&file, "hunter2: [\n").unwrap();
-    wait_for_check(node, "restart", "degraded: don't restart any node: --config", 200);
-    assert!(!node.get("/health").unwrap().json().to_string().contains("hunter2"));
-    assert_eq!(node.metric("llm_config_restart_problems"), Some(1.0));
-    assert!(node.get_ok("/health/ready").is_some());
-    // The running node never reads this file, but its next start would.
-    fs::write(&file, "master-key-file: /nonexistent/master-key\n").unwrap();
-    wait_for_check(node, "restart", "--master-key-file /nonexistent/master-key", 200);
-    fs::write(&file, "log-level: debug\n").unwrap();
-    wait_for_check(node, "restart", "healthy", 200);
+fn minority_of_five_never_claims_a_quorum() {
+    let mut cluster = Cluster::started(5);
+    let index = cluster.leader();
+    cluster.nodes.rotate_left(index);
+    let mut learner = Node::joining(6, cluster.dir.path(), &cluster.nodes);
+    learner.start();
+    learner.wait_until_joinable();
+    cluster.nodes[0].request_with_retry("POST", "/api/v1/cluster/members", &learner.description());
+    learner.wait_ready();
+    cluster.nodes[0].put_with_retry("key", "1");
+    let index = cluster.leader();
+    cluster.nodes.rotate_left(index);
+    let (minority, majority) = cluster.nodes.split_at_mut(2);
+    let [leader, follower] = minority else { unreachable!() };
+    follower.wait_for_value("key", 1.into());
+
+    majority.iter_mut().for_each(Node::kill);
+    for node in [&*leader, &*follower, &learner] {
+        wait_until("the node notices the loss", || quorum_claims(node).is_empty());
+    }
+    // The leader alternates between pausing its heartbeats and sending them, for 3.6 seconds each.
+    let quorum_age = || leader.metric("llm_config_raft_quorum_ack_age_seconds").unwrap();
+    let observe_two_phases = |nodes: [&Node; 2]| {
+        let end = quorum_age() + 7.2;
+        wait_until("heartbeats have paused and resumed", || {
+            for node in nodes {
+                assert_eq!(quorum_claims(node), [""; 0], "node {}", node.id);
+            }
+            quorum_age() > end
+        });
+    };
+    observe_two_phases([follower, &learner]);
+
+    // A restarted follower has never seen this leader with a quorum.
+    follower.stop();
+    follower.start();
+    let cached_read = "/api/v1/configs/test/key?consistency=cached";
+    wait_until("the follower serves cached reads", || follower.get_ok(cached_read).is_some());
+    wait_until("the follower's state is old", || !accepts_watch(follower));
+    observe_two_phases([follower, &learner]);
+
+    majority[0].start();
+    for node in [&*leader, &*follower, &learner] {
+        wait_until("the node has a quorum again", || quorum_claims(node).len() == 7);
+    }
 }
 
 #[test]

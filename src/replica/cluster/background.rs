@@ -338,8 +338,8 @@ impl BackgroundTasks {
             // A node with a full disk may never have caught up with a leader that is now gone.
             let lease = self.node.local.tuning.election_timeout_max;
             let counts = |age| age <= lease || !self.node.space.is_disk_full();
-            let has_leader =
-                self.node.leads() || self.node.local.contacts.leader_age().is_some_and(counts);
+            let leader_age = self.node.local.contacts.leader_quorum_age();
+            let has_leader = self.node.leads() || leader_age.is_some_and(counts);
             if !has_leader && self.replay.send_replace(Replay::WithoutLeader) == Replay::Running {
                 if self.node.local.state.cluster_id().is_some() {
                     tracing::warn!("no leader since startup; serving cached reads from local data");

@@ -254,6 +254,7 @@ fn append_to_proto(
         local.contacts.leads(commit.index, unconfirmed, sent_applied);
     }
     let age_ms = contact_age.and_then(|age| u64::try_from(age.as_millis()).ok());
+    let allowance = local.progress.allowances.total();
     pb::AppendRequest {
         vote: Some(vote_to_proto(&message.vote)),
         prev_log_id: message.prev_log_id.as_ref().map(log_id_to_proto),
@@ -268,6 +269,7 @@ fn append_to_proto(
         yields: local.yields.to_proto(),
         is_reply_optional: false,
         smaller_quotas: local.smaller_quotas.lock().clone(),
+        allowance_ms: u64::try_from(allowance.as_millis()).unwrap_or(u64::MAX),
     }
 }
 

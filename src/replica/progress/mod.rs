@@ -122,7 +122,7 @@ pub(crate) fn record_leader(node: &Node, applied: u64, is_stalled: bool) {
     // The writes that this node missed in the meantime can be of any age, so it must not be ready for
     // even one tick.
     let timeout = local.tuning.progress_timeout().max(local.contact_timeout());
-    let was_out_of_contact = local.contacts.leader_age().is_none_or(|age| age > timeout);
+    let was_out_of_contact = local.contacts.leader_quorum_age().is_none_or(|age| age > timeout);
     if was_out_of_contact || node.must_pause(local.node_id()) {
         local.progress.require_catch_up();
     }

@@ -254,6 +254,7 @@ fn decode_append(
 ) -> Result<AppendEntriesRequest<Types>, Status> {
     let smaller_quotas = std::mem::take(&mut message.smaller_quotas);
     let pb::AppendRequest { majority_has_space, sent_applied, is_stalled, yields, .. } = message;
+    let quorum_age_ms = quorum_age_ms(&message);
     let message = append_from_proto(message).inspect_err(|error| {
         if let CodecError::Newer(newer) = error {
             node.local.fail(newer.into());
@@ -267,11 +268,18 @@ fn decode_append(
         node.local.majority_has_space.store(majority_has_space, Ordering::Relaxed);
         *node.local.smaller_quotas.lock() = smaller_quotas;
         progress::record_leader(node, sent_applied, is_stalled);
+        node.local.contacts.record_leader_quorum(quorum_age_ms);
         if let Some(yields) = yields {
             node.local.yields.learn(yields);
         }
     }
     Ok(message)
+}
+
+/// Returns how long the sender has been without a quorum. Delays that the sender excuses don't count,
+/// because a follower with a fast link and a fast disk doesn't know about them.
+fn quorum_age_ms(message: &pb::AppendRequest) -> u64 {
+    message.unconfirmed_ms.saturating_sub(message.allowance_ms)
 }
 
 /// Stops this node if the leader's log conflicts with locally committed entries. This can only
@@ -647,6 +655,16 @@ mod tests {
             None,
             "the send time is unknown"
         );
+    }
+
+    #[test]
+    fn delay_that_the_leader_excuses_is_no_loss_of_quorum() {
+        let age_ms = |unconfirmed_ms, allowance_ms| {
+            quorum_age_ms(&pb::AppendRequest { unconfirmed_ms, allowance_ms, ..message(None) })
+        };
+        assert_eq!(age_ms(2_000, 0), 2_000);
+        assert_eq!(age_ms(2_000, 3_000), 0);
+        assert_eq!(age_ms(5_000, 3_000), 2_000);
     }
 
     #[test]
