@@ -13,12 +13,15 @@ use crate::lab::net::{self, Port};
 use crate::lab::shim::Field;
 use crate::lab::wire::LinkProfile;
 use crate::lab::{self, Lab, ballast, control};
-use crate::observer::Observer;
+use crate::lasting::wait;
+use crate::observer::{self, Observer};
 use crate::report::Verdict;
 use crate::run;
 
 const NODES: u8 = 3;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Shorter than a member's recovery time, so that the wait can't hide a wrong verdict.
+const FIRST_PINGS_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the election timeout, because frequent writes would act as heartbeats and mask
 /// heartbeat failures.
@@ -102,6 +105,9 @@ pub fn check(options: &Options, run: String) -> anyhow::Result<Verdict> {
     println!("measured round-trip time: {:.1?}", round_trip_time(&lab)?);
     lab.bootstrap(START_TIMEOUT)?;
     let leader = lab.wait_leader(START_TIMEOUT)?;
+    // A node only counts the peers that it has pinged. If this times out, the samples fail the run.
+    let counts_all = |target| observer::claims(&target).is_ok_and(|it| it.has_full_tolerance());
+    wait(&interrupted, FIRST_PINGS_TIMEOUT, || lab.targets.now().into_iter().all(counts_all))?;
     for slot in lab.members() {
         if options.sync_delay > 0 {
             lab.page(slot)?.set(Field::SyncDelay, options.sync_delay * 1_000)?;

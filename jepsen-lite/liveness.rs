@@ -25,6 +25,9 @@ const SAMPLE_GAP_MS: u64 = 3_000;
 const CURRENT_MS: u64 = 2_000;
 /// Parts of the health messages that report a lack of progress or a broken link.
 const ALARMS: [&str; 3] = ["writes are stalled", "missing committed writes", "don't restart"];
+/// The starts of the warnings that report a slow resource, which a run without faults can have. Any
+/// other warning is a verdict on a member.
+const SLOWNESS: [&str; 3] = ["CPU starvation:", "slow disk:", "slow network:"];
 
 /// A node's claims at one time.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -42,6 +45,15 @@ pub struct Sample {
     pub failure_tolerance: usize,
     /// The messages of the failing health checks.
     pub problems: String,
+    /// The warnings in `/health`, which don't affect its status.
+    pub warnings: Vec<String>,
+}
+
+impl Sample {
+    /// Returns whether every voter counts toward the failure tolerance.
+    pub fn has_full_tolerance(&self) -> bool {
+        self.failure_tolerance == self.voters.saturating_sub(1) / 2
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -96,15 +108,34 @@ impl Observations {
         violations
     }
 
-    /// Returns the first report of a stall or a broken link, for runs in which there is none. Without
-    /// faults, any other unhealthy status is a false alarm too.
+    /// Returns the first report of a stall, a broken link or a failed member, for runs in which there
+    /// is none. Without faults, an unhealthy status or a reduced failure tolerance is a false alarm too.
     pub fn false_alarm(&self) -> Option<String> {
-        let is_alarm = |sample: &&Sample| {
-            ALARMS.iter().any(|part| sample.problems.contains(part))
-                || (self.faults.is_empty() && !sample.is_healthy)
-        };
-        let Sample { at_ms, node, problems, .. } = self.samples.iter().find(is_alarm)?;
-        Some(format!("{at_ms} ms: false alarm on node {node}: {problems}"))
+        self.samples.iter().find_map(|sample| {
+            let alarm = self.alarm(sample)?;
+            Some(format!("{} ms: false alarm on node {}: {alarm}", sample.at_ms, sample.node))
+        })
+    }
+
+    fn alarm(&self, sample: &Sample) -> Option<String> {
+        if ALARMS.iter().any(|part| sample.problems.contains(part)) {
+            return Some(sample.problems.clone());
+        }
+        let is_slowness = |warning: &str| SLOWNESS.iter().any(|start| warning.starts_with(start));
+        if let Some(warning) = sample.warnings.iter().find(|warning| !is_slowness(warning)) {
+            return Some(warning.clone());
+        }
+        if !self.faults.is_empty() {
+            return None;
+        }
+        if !sample.is_healthy {
+            return Some(sample.problems.clone());
+        }
+        if !sample.has_full_tolerance() {
+            let Sample { failure_tolerance, voters, .. } = sample;
+            return Some(format!("failure tolerance {failure_tolerance} with {voters} voters"));
+        }
+        None
     }
 
     /// Returns the periods from a failed write to the next completed one.
@@ -267,13 +298,46 @@ mod tests {
                 is_healthy: true,
                 has_quorum: true,
                 failure_tolerance: 1,
-                problems: String::new(),
+                ..Sample::default()
             };
             edit(&mut sample);
             observed.samples.push(sample);
             observed.writes.push(Write { node, time: at_ms..at_ms + 10, completed });
         }
         observed.check().join("\n")
+    }
+
+    /// Returns the false alarm in one sample of five voters. `edit` alters the claims of a healthy node.
+    fn false_alarm(faults: &[Fault], edit: fn(&mut Sample)) -> Option<String> {
+        let mut sample =
+            Sample { voters: 5, is_healthy: true, failure_tolerance: 2, ..Sample::default() };
+        edit(&mut sample);
+        Observations { samples: vec![sample], faults: faults.to_vec(), writes: Vec::new() }
+            .false_alarm()
+    }
+
+    fn restart() -> Fault {
+        Fault { time: 0..1_000, nodes: vec![3], is_slow: false, hangs_disk: false }
+    }
+
+    #[test]
+    fn verdict_on_a_member_is_a_false_alarm_but_slowness_is_not() {
+        for faults in [&[][..], &[restart()]] {
+            assert_eq!(false_alarm(faults, |_| ()), None);
+            let slow = false_alarm(faults, |it| it.warnings = vec!["slow disk: 500ms".into()]);
+            assert_eq!(slow, None);
+            let failed = false_alarm(faults, |sample| {
+                sample.warnings = vec!["slow disk: 500ms".into(), "node 3 failed recently".into()];
+            });
+            assert!(failed.unwrap().ends_with("node 3 failed recently"));
+        }
+    }
+
+    #[test]
+    fn run_without_faults_requires_the_full_failure_tolerance() {
+        let reduce = |sample: &mut Sample| sample.failure_tolerance = 1;
+        assert!(false_alarm(&[], reduce).unwrap().ends_with("failure tolerance 1 with 5 voters"));
+        assert_eq!(false_alarm(&[restart()], reduce), None);
     }
 
     #[test]

@@ -153,6 +153,7 @@ pub fn claims(target: &Target) -> anyhow::Result<Sample> {
     ensure!(health["node_id"] == target.id, "another node has this address");
     let checks = health["checks"].as_object().into_iter().flat_map(|checks| checks.values());
     let problems: Vec<_> = checks.filter_map(Value::as_str).filter(|it| *it != "healthy").collect();
+    let warnings = health["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
     Ok(Sample {
         at_ms: 0,
         node: target.id,
@@ -164,5 +165,6 @@ pub fn claims(target: &Target) -> anyhow::Result<Sample> {
         has_quorum,
         failure_tolerance: view.failure_tolerance,
         problems: problems.join("; "),
+        warnings: warnings.map(str::to_owned).collect(),
     })
 }

@@ -324,7 +324,7 @@ impl Runner<'_> {
     fn check_liveness(&mut self) -> anyhow::Result<()> {
         let observed = self.observer.finish(&self.config.out)?;
         let mut violations = observed.check();
-        if self.config.faults == [Class::Upgrade] {
+        if self.config.faults.is_empty() || self.config.faults == [Class::Upgrade] {
             violations.extend(observed.false_alarm());
         }
         let (verdict, description) = if violations.is_empty() {
