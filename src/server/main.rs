@@ -17,7 +17,7 @@ use llm_config_server::bootstrap::{Bootstrap, bootstrap};
 use llm_config_server::dev::{self, Cluster, Ports};
 use llm_config_server::kubernetes::JobStep;
 use llm_config_server::logging::{self, Format};
-use llm_config_server::node::{Node, NodeError, Sockets, rehearse_start};
+use llm_config_server::node::{LoadSettings, Node, NodeError, Parts, Sockets};
 use llm_config_server::offline;
 use llm_config_server::prepare::Prepare;
 use llm_config_server::settings::{self, Flags, Settings, SettingsError};
@@ -177,9 +177,15 @@ fn main() -> ExitCode {
 
 fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
     // Treat an empty environment variable as unset, like the other options do.
-    let config = serve.config.as_deref().filter(|path| !path.as_os_str().is_empty());
-    let stored_id = |data_dir: &Path| Disk::node_id(data_dir).map_err(|error| error.to_string());
-    let settings = Settings::load_with(serve.flags.clone(), matches, config, stored_id)?;
+    let config = serve.config.filter(|path| !path.as_os_str().is_empty());
+    // A pipe can only be read once.
+    let can_reload = config.as_deref().is_some_and(Path::is_file);
+    let matches = matches.clone();
+    let load_settings: LoadSettings = Box::new(move || {
+        let stored_id = |dir: &Path| Disk::node_id(dir).map_err(|error| error.to_string());
+        Settings::load_with(serve.flags.clone(), &matches, config.as_deref(), stored_id)
+    });
+    let settings = load_settings()?;
     if serve.print_config {
         let yaml = settings.to_yaml()?;
         return write_out(&yaml);
@@ -188,7 +194,10 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
     on_runtime(async {
         let mut signals = Signals::catch()?;
         ignore_reload_signals()?;
-        let start = async { Node::start(&settings, Sockets::bind(&settings).await?).await };
+        let adjust = |parts: &mut Parts| parts.next_settings = can_reload.then_some(load_settings);
+        let start = async {
+            Node::start_with(&settings, Sockets::bind(&settings).await?, Box::new(adjust)).await
+        };
         let node = tokio::select! {
             node = start => node?,
             name = signals.next() => {
@@ -196,25 +205,6 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
                 return Ok(());
             }
         };
-        // A pipe can only be read once.
-        if let Some(file) = config.filter(|path| path.is_file()).map(Path::to_owned) {
-            let flags = serve.flags.clone();
-            let matches = matches.clone();
-            let running = settings.to_yaml().ok();
-            node.watch_configuration(move || {
-                match Settings::load_with(flags.clone(), &matches, Some(&file), stored_id) {
-                    // The node already rehearses a start with its own settings.
-                    Ok(loaded) if loaded.to_yaml().ok() == running => None,
-                    Ok(loaded) => rehearse_start(&loaded).err().map(|error| error.to_string()),
-                    // The error can quote the file, and `/health` needs no token.
-                    Err(_) => Some(format!(
-                        "--config {} no longer loads; run `serve --print-config` with the same \
-                         options to see the error",
-                        file.display()
-                    )),
-                }
-            });
-        }
         let result = signals.or_failure(node.failure()).await;
         tokio::select! {
             () = node.wait_until_dispensable(settings.membership.shutdown_quorum_wait) => {}

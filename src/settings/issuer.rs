@@ -103,7 +103,7 @@ impl JwtSettings {
         let defaults = Self::of_issuer(interpret(issuer, |text| issuer_url(text, uses_discovery))?);
         let audience = optional(&raw.jwt_audience, non_empty)?;
         if audience.is_none() && sign_in.is_none() {
-            return Err(SettingsError(format!(
+            return Err(SettingsError::unquoted(format!(
                 "{} requires --jwt-audience or --sign-in-client, so that tokens issued for other applications are rejected",
                 issuer.origin
             )));
@@ -145,7 +145,7 @@ fn sign_in(raw: &RawOptions) -> Result<Option<SignInSettings>, SettingsError> {
         return reject_without("--sign-in-client", [&raw.sign_in_secret_file]).map(|()| None);
     };
     let Some(console_url) = optional(&raw.console_url, console_url)? else {
-        return Err(SettingsError(format!(
+        return Err(SettingsError::unquoted(format!(
             "{} requires --console-url, which is used to build the redirect URI",
             client.origin
         )));
@@ -162,7 +162,7 @@ pub(super) fn reject_without<const N: usize>(
     inputs: [&Option<Input>; N],
 ) -> Result<(), SettingsError> {
     let Some(Input { origin, .. }) = inputs.into_iter().flatten().next() else { return Ok(()) };
-    Err(SettingsError(format!("{origin} requires {flag}")))
+    Err(SettingsError::unquoted(format!("{origin} requires {flag}")))
 }
 
 pub(super) fn issuer_url(text: &str, uses_discovery: bool) -> Result<String, String> {

@@ -76,12 +76,31 @@ const BACKUP_KEEP_MAX: u64 = 1_000;
 /// A configuration error. The message says where the problem is and how to fix it. Results in exit
 /// code 2.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct SettingsError(String);
+#[error("{message}")]
+pub struct SettingsError {
+    message: String,
+    summary: String,
+}
 
 impl SettingsError {
+    /// Creates an error whose message may quote an option's value.
     pub fn new(message: String) -> Self {
-        Self(message)
+        Self::with_summary(message, "invalid options".to_owned())
+    }
+
+    /// Creates an error whose message contains no free text from the options.
+    fn unquoted(message: String) -> Self {
+        Self::with_summary(message.clone(), message)
+    }
+
+    fn with_summary(message: String, summary: String) -> Self {
+        Self { message, summary }
+    }
+
+    /// Says where the problem is, without quoting the options. A secret can end up in the wrong
+    /// field, so show this instead of the message to anyone who can't read the configuration file.
+    pub fn summary(&self) -> &str {
+        &self.summary
     }
 }
 
@@ -270,7 +289,7 @@ impl Settings {
     fn check_membership(&self, raw: &RawOptions) -> Result<(), SettingsError> {
         let Some(input) = &raw.initial_cluster else { return Ok(()) };
         if let Some(join) = &raw.join {
-            return Err(SettingsError(format!(
+            return Err(SettingsError::unquoted(format!(
                 "{} and {} cannot be used together; use --initial-cluster to bootstrap a new \
                  cluster, or --join to add a node to an existing cluster",
                 join.origin, input.origin
@@ -279,7 +298,7 @@ impl Settings {
         if self.initial_cluster.contains_key(&self.node_id) {
             return Ok(());
         }
-        Err(SettingsError(format!(
+        Err(SettingsError::unquoted(format!(
             "{}: node {} is not in the list; add {}=HOST:RAFTPORT or check --node-id",
             input.origin, self.node_id, self.node_id
         )))
@@ -313,7 +332,7 @@ impl Settings {
         ];
         for (name, address, advertised) in listeners {
             if address.ip().is_unspecified() && advertised.is_none() {
-                return Err(SettingsError(format!(
+                return Err(SettingsError::unquoted(format!(
                     "--{name}-addr {address} is a wildcard address and cannot be advertised; \
                      add --advertise-{name} HOST:{}",
                     address.port()
@@ -329,7 +348,7 @@ impl Settings {
         }
         match self.listeners().into_iter().find(|(_, address)| !address.ip().is_loopback()) {
             None => Ok(()),
-            Some((flag, address)) => Err(SettingsError(format!(
+            Some((flag, address)) => Err(SettingsError::unquoted(format!(
                 "--auth off gives full access to anyone who can reach {flag} {address}; listen on \
                  127.0.0.1, or pass --insecure if the network is trusted"
             ))),
@@ -354,7 +373,7 @@ impl Settings {
         // Scripts read each option from one line, so a long path must not be folded.
         let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
         serde_saphyr::to_string_with_options(self, options)
-            .map_err(|error| SettingsError(format!("--print-config: {error}")))
+            .map_err(|error| SettingsError::new(format!("--print-config: {error}")))
     }
 }
 
@@ -445,8 +464,11 @@ fn interpret<T>(
     input: &Input,
     parse_value: impl FnOnce(&str) -> Result<T, String>,
 ) -> Result<T, SettingsError> {
-    parse_value(input.text.trim())
-        .map_err(|reason| SettingsError(format!("{}: {reason}", input.origin)))
+    let Input { text, origin } = input;
+    parse_value(text.trim()).map_err(|reason| {
+        let summary = format!("{origin}: invalid value");
+        SettingsError::with_summary(format!("{origin}: {reason}"), summary)
+    })
 }
 
 fn optional<T>(
@@ -459,7 +481,7 @@ fn optional<T>(
 fn listen(input: &Option<Input>, default: &str) -> Result<SocketAddr, SettingsError> {
     match input {
         Some(input) => interpret(input, parse::listen),
-        None => parse::listen(default).map_err(SettingsError),
+        None => parse::listen(default).map_err(SettingsError::new),
     }
 }
 

@@ -128,8 +128,11 @@ pub(super) fn node_id(
     let required = "--node-id is required; assign each node a unique positive integer";
     configured.map_or_else(
         || match stored_id(data_dir) {
-            Ok(node_id) => node_id.ok_or_else(|| SettingsError(required.to_owned())),
-            Err(error) => Err(SettingsError(format!("{required} ({error})"))),
+            Ok(node_id) => node_id.ok_or_else(|| SettingsError::unquoted(required.to_owned())),
+            Err(error) => Err(SettingsError::with_summary(
+                format!("{required} ({error})"),
+                required.to_owned(),
+            )),
         },
         Ok,
     )

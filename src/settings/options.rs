@@ -289,17 +289,13 @@ fn from_command_line(
 }
 
 fn read(path: &Path) -> Result<File, SettingsError> {
-    let file_name = path.display();
-    let unreadable = |error: std::io::Error| {
-        SettingsError::new(format!("--config {file_name}: {error}; specify a readable YAML file"))
-    };
-    let size = std::fs::metadata(path).map_err(unreadable)?.len();
-    if size > FILE_BYTES_MAX {
-        return Err(SettingsError::new(format!(
-            "--config {file_name}: file is too large ({size} bytes); check that the path is correct"
-        )));
-    }
-    decode(&std::fs::read_to_string(path).map_err(unreadable)?, path)
+    let text = llm_config_text::read_file(path, FILE_BYTES_MAX).map_err(|error| {
+        let file_name = path.display();
+        SettingsError::unquoted(format!(
+            "--config {file_name}: {error}; specify a readable YAML file"
+        ))
+    })?;
+    decode(&text, path)
 }
 
 /// Parses a configuration file. `path` is only used in error messages.
@@ -309,8 +305,10 @@ pub(super) fn decode(text: &str, path: &Path) -> Result<File, SettingsError> {
     if text.split(['\n', '\r']).all(is_empty) {
         return Ok(File::default());
     }
-    let options = llm_config_yaml::check(text, None)
-        .map_err(|error| SettingsError::new(format!("--config {}: {error}", path.display())))?;
+    let file = format!("--config {}", path.display());
+    let options = llm_config_yaml::check(text, None).map_err(|error| {
+        SettingsError::with_summary(format!("{file}: {error}"), format!("{file}: invalid YAML"))
+    })?;
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let line = error.location().map_or(0, |location| location.line());
         let cause =
@@ -320,11 +318,11 @@ pub(super) fn decode(text: &str, path: &Path) -> Result<File, SettingsError> {
         if let Some(list_start) = reason.rfind(", expected one of node-id") {
             reason.truncate(list_start);
         }
-        SettingsError::new(format!(
-            "--config {}: line {line}{}: {reason}{cause}; see --help for the available options",
-            path.display(),
-            field_of(text, line),
-        ))
+        let location = format!("{file}: line {line}{}", field_of(text, line));
+        SettingsError::with_summary(
+            format!("{location}: {reason}{cause}; see --help for the available options"),
+            format!("{location}: invalid YAML, or an unknown or repeated option"),
+        )
     })
 }
 

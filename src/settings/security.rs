@@ -255,9 +255,10 @@ fn client_tls(raw: &RawOptions) -> Result<Option<ClientTls>, SettingsError> {
     match (files, &raw.tls_client_ca) {
         (Some(files), _) => Ok(Some(ClientTls { files, client_ca })),
         (None, None) => Ok(None),
-        (None, Some(input)) => {
-            Err(SettingsError(format!("{} requires --tls-cert and --tls-key", input.origin)))
-        }
+        (None, Some(input)) => Err(SettingsError::unquoted(format!(
+            "{} requires --tls-cert and --tls-key",
+            input.origin
+        ))),
     }
 }
 
@@ -267,10 +268,10 @@ fn raft_tls(raw: &RawOptions) -> Result<Option<RaftTls>, SettingsError> {
     match (files, optional(&raw.raft_tls_ca, file)?) {
         (Some(files), Some(ca)) => Ok(Some(RaftTls { files, ca })),
         (None, None) => Ok(None),
-        (Some(_), None) => Err(SettingsError(
+        (Some(_), None) => Err(SettingsError::unquoted(
             "--raft-tls-cert requires --raft-tls-ca to verify peer certificates".to_owned(),
         )),
-        (None, Some(_)) => Err(SettingsError(
+        (None, Some(_)) => Err(SettingsError::unquoted(
             "--raft-tls-ca requires --raft-tls-cert and --raft-tls-key, because peers use mutual TLS".to_owned(),
         )),
     }
@@ -285,8 +286,12 @@ fn certificate(
     match (optional(certificate, file)?, optional(key, file)?) {
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
         (None, None) => Ok(None),
-        (Some(_), None) => Err(SettingsError(format!("{certificate_flag} requires {key_flag}"))),
-        (None, Some(_)) => Err(SettingsError(format!("{key_flag} requires {certificate_flag}"))),
+        (Some(_), None) => {
+            Err(SettingsError::unquoted(format!("{certificate_flag} requires {key_flag}")))
+        }
+        (None, Some(_)) => {
+            Err(SettingsError::unquoted(format!("{key_flag} requires {certificate_flag}")))
+        }
     }
 }
 

@@ -33,6 +33,7 @@ mod prepare;
 mod proposals;
 mod replay;
 mod reserved_keys;
+mod restart_check;
 mod restore;
 mod restore_audit;
 mod rolling_restart;

@@ -10,6 +10,7 @@ use llm_config_service::settings::{CertificateFiles, Settings};
 
 use super::Running;
 
+#[derive(Clone)]
 pub(super) struct Certificates {
     pub(super) clients: Option<Arc<ServerTls>>,
     pub(super) nodes: Option<Arc<NodeTls>>,

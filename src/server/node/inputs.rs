@@ -21,7 +21,7 @@ use super::{NodeError, Running};
 
 /// The certificates are separate, because a joining node must first learn its ID.
 pub(super) struct Inputs {
-    masters: Option<Arc<MasterKeys>>,
+    pub(super) masters: Option<Arc<MasterKeys>>,
     jwt: Option<Arc<JwtVerifier>>,
     pub(super) webhook: Option<Webhook>,
     pub(super) bootstrap: Option<Bootstrap>,
@@ -70,15 +70,14 @@ impl Inputs {
     }
 }
 
-/// Loads the files as a start with `settings` would, and discards them. This function blocks.
-pub fn rehearse_start(settings: &Settings) -> Result<(), NodeError> {
+/// Loads the files as a start with `settings` would. This function blocks.
+pub(super) fn rehearse_start(settings: &Settings) -> Result<(Inputs, Certificates), NodeError> {
     struct Unobserved;
     impl RefreshObserver for Unobserved {
         fn keys_refreshed(&self, _succeeded: bool) {}
     }
-    Inputs::load(settings, Advertise::default(), Arc::new(Unobserved))?;
-    Certificates::load(settings)?;
-    Ok(())
+    let inputs = Inputs::load(settings, Advertise::default(), Arc::new(Unobserved))?;
+    Ok((inputs, Certificates::load(settings)?))
 }
 
 pub(super) fn warn_if_plaintext(settings: &Settings) {

@@ -41,9 +41,10 @@ use health_log::HealthLog;
 use http_or_grpc::HttpOrGrpc;
 use inputs::Inputs;
 use listener::Listener;
+use restart_check::RestartCheck;
 
 pub(crate) use auto_join::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE, RestoredBackup};
-pub use inputs::rehearse_start;
+pub use restart_check::LoadSettings;
 pub use sockets::Sockets;
 
 pub const CLIENT_CONNECTIONS_MAX: usize = 8_192;
@@ -97,6 +98,8 @@ pub struct Parts {
     pub watch: WatchLimits,
     pub rotates_keys: bool,
     pub schedules_rollouts: bool,
+    /// Loads the settings that the next start would have, if they can differ from the current ones.
+    pub next_settings: Option<LoadSettings>,
 }
 
 type Adjust<'a> = Box<dyn FnOnce(&mut Parts) + Send + 'a>;
@@ -156,7 +159,7 @@ impl Node {
         inputs::warn_if_plaintext(settings);
         let inputs = Inputs::load(settings, advertise(settings, addresses), Arc::clone(&metrics))?;
         let guards = inputs.guards(settings, &metrics, &running);
-        let Inputs { webhook, bootstrap, mut joiner, .. } = inputs;
+        let Inputs { masters, webhook, bootstrap, mut joiner, .. } = inputs;
         let notifier = webhook.map(|webhook| match &settings.security.webhook_events {
             Some(events) => Notifier::with_events(webhook, events),
             None => Notifier::new(webhook),
@@ -195,6 +198,7 @@ impl Node {
             watch: watch_limits(settings),
             rotates_keys: true,
             schedules_rollouts: true,
+            next_settings: None,
         };
         adjust(&mut parts);
         let shared = Shared::new(cache_bytes, parts.watch, parts.guards, Arc::clone(&metrics));
@@ -226,7 +230,15 @@ impl Node {
         if let Some(off_site) = settings.off_site.clone() {
             running.spawn(|closing| service.clone().run_uploads(off_site, closing));
         }
-        restart_check::start(settings, &certificates, &service, &running);
+        let restart_check = RestartCheck {
+            service: service.clone(),
+            settings: settings.clone(),
+            addresses,
+            certificates: certificates.clone(),
+            masters,
+            next_settings: parts.next_settings,
+        };
+        restart_check.start(&running);
         let latest = Arc::new(Mutex::new(Sample::default()));
         metrics.sample_with({
             let (service, latest) = (service.clone(), Arc::clone(&latest));
@@ -280,11 +292,6 @@ impl Node {
 
     pub fn service(&self) -> &Service {
         &self.service
-    }
-
-    /// Calls `check` periodically, and reports the problem that it finds in the configuration file.
-    pub fn watch_configuration(&self, check: impl Fn() -> Option<String> + Send + Sync + 'static) {
-        restart_check::watch("configuration", &self.service, &self.running, check);
     }
 
     /// Resolves when the node has failed and the process must exit.

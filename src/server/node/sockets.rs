@@ -48,6 +48,33 @@ impl Sockets {
     }
 }
 
+/// Checks that [`Sockets::bind`] would succeed after this process has released `held`.
+pub(super) async fn rehearse_bind(settings: &Settings, held: Addresses) -> Result<(), NodeError> {
+    let held_ports = [held.http, held.metrics, held.grpc, held.raft].map(|address| address.port());
+    let listeners = settings.listeners();
+    for (position, (flag, address)) in listeners.into_iter().enumerate() {
+        let bind_error = |source| NodeError::Bind { flag, address, source };
+        if listeners[..position].iter().any(|(_, earlier)| overlaps(*earlier, address)) {
+            return Err(bind_error(ErrorKind::AddrInUse.into()));
+        }
+        // For a port that this process holds, any other port shows whether the host has the IP address.
+        let port = if held_ports.contains(&address.port()) { 0 } else { address.port() };
+        let Err(error) = TcpListener::bind(SocketAddr::new(address.ip(), port)) else { continue };
+        // A start waits for an outgoing connection to release the port.
+        if error.kind() != ErrorKind::AddrInUse || has_listener(address).await {
+            return Err(bind_error(error));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether two listeners would need the same port.
+fn overlaps(a: SocketAddr, b: SocketAddr) -> bool {
+    let has_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
+    let shares_ip = a.ip() == b.ip() || (has_wildcard && a.is_ipv4() == b.is_ipv4());
+    a.port() != 0 && a.port() == b.port() && shares_ip
+}
+
 /// Binds `address`, retrying while an outgoing connection is using the port. This can happen
 /// because some default ports are in the ephemeral port range.
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {

@@ -17,11 +17,10 @@ impl Service {
     pub fn restart_problems(&self) -> Vec<String> {
         let mut problems: Vec<_> =
             self.inner.restart_problems.lock().values().flatten().cloned().collect();
-        problems.extend(self.inner.guards.keys.masters().and_then(|masters| masters.problem()));
         let links = self.replica().link_problems();
         let peers = links.into_iter().chain(self.replica().dns_problems());
         problems.extend(peers.map(|(id, problem)| format!("node {id} at {problem}")));
-        // A reload and the rehearsal report the same unreadable file.
+        // Two checks can report the same unreadable file.
         let mut seen = BTreeSet::new();
         problems.retain(|problem| seen.insert(problem.clone()));
         problems

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use super::index::KeyStatus;
 use super::values::{master_id, next_key, stored, unavailable, wrapped};
 use super::wrapping::key_problem;
-use super::{DIGEST_OWNER, KeyError, MasterKey, name_of};
+use super::{DIGEST_OWNER, KeyError, MasterKey, MasterKeys, name_of};
 use crate::auth::manage::AUTH;
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
@@ -66,7 +66,12 @@ impl Service {
         if let Some(problem) = masters.and_then(|masters| masters.problem()) {
             return Some(format!("{problem}; restore the file before restarting this node"));
         }
-        let present = masters.map_or_else(Vec::new, |masters| masters.ids());
+        self.missing_master_key(masters.map(Arc::as_ref))
+    }
+
+    /// Describes a master key that the stored data needs, if `masters` doesn't have it.
+    pub fn missing_master_key(&self, masters: Option<&MasterKeys>) -> Option<String> {
+        let present = masters.map_or_else(Vec::new, MasterKeys::ids);
         let index = self.inner.shared.key_index.lock();
         let (id, owner) = index.needed_masters().find(|(id, _)| !present.contains(id))?;
         let owner = name_of(&owner);
