@@ -286,7 +286,16 @@ class Converter:
             elif content.strip():
                 content = content.strip("\n") if role else content.lstrip("\n")
                 messages.append({"role": role, "content": content})
+        if self.format == "dotprompt" and "history" not in pieces[::2]:
+            self.warn_about_history(messages)
         return messages
+
+    def warn_about_history(self, messages: list[dict[str, Any]]) -> None:
+        """Dotprompt inserts a caller's earlier messages even without `{{history}}`."""
+        ends_with_user = messages and messages[-1]["role"] == "user"
+        place = "before the last user message" if ends_with_user else "at the end"
+        advice = "to send a conversation's earlier messages, as Dotprompt does, add {{history}}"
+        self.warn(None, f"{advice} {place}")
 
     def translate(self, text: str, start: int) -> str:
         """Rewrites a template in our syntax. Each role marker becomes a role between two NULs."""

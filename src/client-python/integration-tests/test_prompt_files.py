@@ -172,9 +172,16 @@ CONVERSIONS: list[tuple[str, str, Any, list[str]]] = [
         "a.prompt",
         "---\noutput: {format: json, schema: {type: string}}\n---\nHi",
         chat("user: Hi"),
-        ["left out: output.format, output.schema"],
+        ["add {{history}}", "left out: output.format, output.schema"],
     ),
-    ("a.prompt", "# Title\nHi", chat("user: # Title\nHi"), []),
+    ("a.prompt", "# Title\nHi", chat("user: # Title\nHi"), ["add {{history}}"]),
+    (
+        "a.prompt",
+        '{{role "system"}}Be kind.{{role "user"}}{{q}}',
+        chat("system: Be kind.", "user: {{q}}"),
+        ["add {{history}} before the last user message"],
+    ),
+    ("a.prompt", '{{role "system"}}Be kind.', chat("system: Be kind."), ["{{history}} at the end"]),
     (
         "a.prompt.md",
         COPILOT,
