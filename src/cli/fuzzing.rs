@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use llm_config_values::credentials::credential_paths;
+use llm_config_values::json::RawValue;
 use llm_config_values::{json, template};
 use serde_json::Value;
-use llm_config_values::json::RawValue;
 
-use crate::args::FileFormat;
+use crate::formats::document::{self, Format};
 use crate::formats::size::Layout;
 use crate::formats::warnings::Warnings;
-use crate::formats::{document, input};
 use crate::mcp::protocol::Message;
 use crate::mcp::{catalog, parts};
 
@@ -20,14 +19,15 @@ use crate::mcp::{catalog, parts};
 pub fn import(data: &[u8]) {
     let Some((format, text)) = data.split_first() else { return };
     let format = match format {
-        b'j' => Some(FileFormat::Json),
-        b'y' => Some(FileFormat::Yaml),
-        b'e' => Some(FileFormat::Dotenv),
-        b'l' => Some(FileFormat::Litellm),
-        b'f' => Some(FileFormat::Langfuse),
+        b'j' => Some(Format::Json),
+        b'y' => Some(Format::Yaml),
+        b't' => Some(Format::Toml),
+        b'e' => Some(Format::Dotenv),
+        b'l' => Some(Format::Litellm),
+        b'f' => Some(Format::Langfuse),
         _ => None,
     };
-    let Ok(text) = input::decode(text) else { return };
+    let Ok(text) = llm_config_text::decode(text) else { return };
     let json =
         document::json(&text, format, Layout::Entries, Path::new("-"), &mut Warnings::default());
     let Ok(entries) = json.and_then(|json| document::entries(&json)) else { return };
@@ -41,7 +41,7 @@ pub fn import(data: &[u8]) {
 
 /// Fuzzes text and chat prompts. A text prompt that passes validation must render.
 pub fn prompt(data: &[u8]) {
-    let Ok(text) = input::decode(data) else { return };
+    let Ok(text) = llm_config_text::decode(data) else { return };
     let names = template::names(&text, |_| true);
     let values = names.into_iter().map(|(_, name)| (name, Value::from("{{x}}"))).collect();
     let rendered = template::render_text(&text, &values);

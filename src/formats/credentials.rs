@@ -11,7 +11,7 @@ use llm_config_values::json::{RawValue, Tree};
 
 use self::variables::Names;
 use crate::document::Entries;
-use crate::warnings::list_keys;
+use crate::warnings::List;
 
 /// The JSON value of each stored key, or `None` if it is a secret.
 pub type Stored<'a> = BTreeMap<&'a str, Option<&'a str>>;
@@ -37,20 +37,21 @@ pub fn extract(
 ) -> anyhow::Result<BTreeSet<String>> {
     let moved = if is_litellm { move_to_variables(entries, served)? } else { Entries::new() };
     let mut secrets = BTreeSet::from_iter(moved.iter().map(|(name, _)| name.clone()));
-    let mut unsupported = Vec::new();
+    let mut unsupported = List::default();
     for (key, value) in entries.iter() {
         match detect(key, value.get()) {
             Detected::Nothing => {}
             Detected::Secret => {
                 secrets.insert(key.clone());
             }
-            Detected::Unsupported(paths) => unsupported.extend(paths),
+            Detected::Unsupported(paths) => {
+                paths.iter().for_each(|path| unsupported.push(format_args!("{path:?}")));
+            }
         }
     }
     ensure!(
         unsupported.is_empty(),
-        "cannot encrypt {}, because a secret is a string with its own key; quote each value and move it to the top level of the file, or pass --format litellm for a LiteLLM file. Nothing was written",
-        list_keys(unsupported.iter().map(String::as_str))
+        "cannot encrypt {unsupported}, because a secret is a string with its own key; quote each value and move it to the top level of the file, or pass --format litellm for a LiteLLM file. Nothing was written"
     );
     entries.extend(moved);
     Ok(secrets)
@@ -119,6 +120,19 @@ mod tests {
                 r#"GENERAL_SETTINGS_MASTER_KEY="1234""#
             ]
         );
+    }
+
+    #[test]
+    fn moves_a_bearer_token_but_no_reference() {
+        let file = r#"{"model/a": [{"litellm_params": {
+            "api_key": "${OPENAI_API_KEY}",
+            "extra_headers": {"Helicone-Auth": "Bearer sk-helicone-0123456789abcdefgh"}
+        }}]}"#;
+        let mut entries = document::entries(file).unwrap();
+        let secrets = extract(&mut entries, true).unwrap();
+        assert_eq!(Vec::from_iter(secrets), ["MODEL_A_EXTRA_HEADERS_HELICONE_AUTH"]);
+        assert_eq!(entries[1].1.get(), r#""Bearer sk-helicone-0123456789abcdefgh""#);
+        assert!(entries[0].1.get().contains("${OPENAI_API_KEY}"));
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use llm_config_values::dotenv::TOML_UNSUPPORTED;
 use llm_config_values::json::{Members, RawValue, Tree};
 use llm_config_values::{likely_cause, variables};
 use serde::de::Deserialize;
@@ -17,7 +16,7 @@ use crate::size::{self, Layout, TooLarge};
 use crate::upload::Limits;
 use crate::warnings::Warnings;
 use crate::yaml::{self, Reader};
-use crate::{dotenv, input, langfuse, litellm};
+use crate::{detect, dotenv, langfuse, litellm, toml};
 
 pub type Entries = Vec<(String, Box<RawValue>)>;
 
@@ -25,6 +24,7 @@ pub type Entries = Vec<(String, Box<RawValue>)>;
 pub enum Format {
     Json,
     Yaml,
+    Toml,
     Dotenv,
     /// LiteLLM's `config.yaml`. It is never detected, because it is also a valid YAML document.
     Litellm,
@@ -50,7 +50,7 @@ impl Format {
         match self {
             Self::Litellm => litellm::KEY,
             Self::Langfuse => variables::PREFIX,
-            Self::Json | Self::Yaml | Self::Dotenv | Self::Text => "",
+            Self::Json | Self::Yaml | Self::Toml | Self::Dotenv | Self::Text => "",
         }
     }
 }
@@ -86,20 +86,24 @@ pub fn convert<'a>(
     file: &Path,
     warnings: &mut Warnings,
 ) -> anyhow::Result<Cow<'a, str>> {
-    let is_toml = format.is_none()
-        && file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     let is_detected = format.is_none() && layout == Layout::Entries;
     if is_detected && text.lines().any(|line| line.starts_with("model_list:")) {
         let advice = "pass --format litellm to give each model its own entry";
         warnings.add_message(format!("this looks like a LiteLLM file; {advice}"));
     }
-    let format = format.unwrap_or_else(|| detect_format(text, file));
+    let format = match format {
+        Some(format) => format,
+        None => match detect::by_name(file)? {
+            Some(format) => format,
+            None => detect::by_contents(text)?,
+        },
+    };
     if options.expand && format != Format::Dotenv {
         bail!("--expand requires a .env file");
     }
     let limits = options.limits;
     let compact = |tree: Tree| tree.compact().into();
-    let json = match format {
+    let converted = match format {
         Format::Text if layout != Layout::Value => {
             bail!("a text file is a single value; store it with `llm-config set`")
         }
@@ -111,25 +115,22 @@ pub fn convert<'a>(
         Format::Yaml if layout == Layout::Value && has_only_comments(text) => {
             bail!("file contains no value; use `null` to store null")
         }
-        Format::Json => input::json(text).map(|_| text.into()),
+        Format::Json => json(text).map(|_| text.into()),
+        Format::Toml => toml::read(text, warnings).map(compact),
         Format::Yaml => yaml::read(text, Reader::Any, layout, limits, warnings).map(compact),
         Format::Dotenv if options.expand => dotenv::read_expanded(text, warnings).map(compact),
         Format::Dotenv => dotenv::read(text, warnings).map(compact),
         Format::Litellm => yaml::read(text, Reader::Python, Layout::Litellm, limits, warnings)
-            .and_then(|file| {
-                limits.check_paths(&file)?;
-                litellm::read(file, warnings)
-            })
+            .and_then(|file| litellm::read(file, warnings))
             .map(compact),
         Format::Langfuse => langfuse::read(text, options.label, limits, warnings).map(compact),
     };
     let is_json = matches!(format, Format::Json | Format::Langfuse);
-    let json: Cow<'a, str> = json.map_err(|error| {
+    let json: Cow<'a, str> = converted.map_err(|error| {
         if error.is::<TooLarge>() {
             return error;
         }
         match likely_cause(text, is_json) {
-            _ if is_toml => anyhow!(TOML_UNSUPPORTED),
             Some(cause) => anyhow!("{error:#}; {cause}"),
             None => error,
         }
@@ -143,17 +144,9 @@ fn has_only_comments(text: &str) -> bool {
     lines.all(|line| matches!(line.trim(), "" | "---" | "..."))
 }
 
-fn detect_format(text: &str, file: &Path) -> Format {
-    let name = file.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
-    if name.ends_with(".yaml") || name.ends_with(".yml") {
-        Format::Yaml
-    } else if name.ends_with(".json") || text.trim_start().starts_with(['{', '[']) {
-        Format::Json
-    } else if name.ends_with(".env") || name.starts_with(".env.") || dotenv::is_dotenv(text) {
-        Format::Dotenv
-    } else {
-        Format::Yaml
-    }
+/// Validates `text` as JSON.
+pub(crate) fn json(text: &str) -> anyhow::Result<&RawValue> {
+    RawValue::parse(text).map_err(|error| anyhow!("invalid JSON: {error}"))
 }
 
 /// Deserializes JSON text, reporting the path of the field that fails.
@@ -229,18 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn detects_format_by_name_then_content() {
-        for (text, name, format) in [
-            ("a: 1", "-", Format::Yaml),
-            (" \n{\"a\":1}", "-", Format::Json),
-            ("{a: 1}", "x.YAML", Format::Yaml),
-            ("", "x.json", Format::Json),
-            ("", ".env.local", Format::Dotenv),
-            ("# x\nexport A=1", "-", Format::Dotenv),
-            ("a: b=c", "-", Format::Yaml),
-        ] {
-            assert_eq!(detect_format(text, Path::new(name)), format, "{text:?} {name}");
+    fn the_name_of_a_file_decides_its_format() {
+        for (name, value) in [("settings.toml", "false"), ("settings.env", "\"false\"")] {
+            assert_eq!(texts("stream = false", name), [("stream".into(), value.into())]);
         }
+        assert_eq!(texts("{a: 1}", "f.yaml"), [("a".into(), "1".into())]);
     }
 
     #[test]
@@ -320,19 +306,36 @@ mod tests {
     }
 
     #[test]
-    fn rejects_toml() {
-        for (text, name, prefix) in [
-            ("[server]\nport = 80\n", "app.toml", ""),
-            ("ports = [\n  80,\n]\n", "app.TOML", ""),
-            ("port = 80\n\n[server] # HTTP\nhost = \"a\"\n", "-", "line 3: "),
-            ("a = 1\n[[models]]\n", ".env", "line 2: "),
+    fn errors_report_the_cause() {
+        for (text, name, cause) in [
+            ("url=https\\://llm.example/v1", "application.properties", "Java properties files"),
+            ("system=Ask in #help first", "application.properties", "Java properties files"),
+            ("a: 1\napi_key: !ENV OPENAI_API_KEY", "f.yaml", "line 2: unsupported YAML tag !ENV"),
+            (
+                "a: 1\ncontent: {{question}}",
+                "f.yaml",
+                "line 2: quote a value that starts with `{{`",
+            ),
+            ("a:\n- {{name}}, hi", "f.yaml", "line 2: quote a value that starts with `{{`"),
+            ("{\"a\": 1, // why\n\"b\": 2}", "f.json", "line 1 has a comment"),
+            ("{\"a\": 1}\n{\"a\": 2}", "f.json", "JSON Lines is not supported"),
+            ("Logging:Level=debug", ".env", "line 1: a name can't contain `:`"),
+            ("A=1\nB=2\nA=3", ".env", "lines 1 and 3: duplicate key \"A\""),
+            ("{\"a\": 1}", ".env", "line 1: expected NAME=VALUE"),
         ] {
-            let error = parse(text, name).unwrap_err().to_string();
-            assert_eq!(error, format!("{prefix}{TOML_UNSUPPORTED}"), "{text:?}");
+            let error = format!("{:#}", parse(text, name).unwrap_err());
+            assert!(error.contains(cause), "{text:?}: {error}");
         }
-        // Brackets inside a value are not a section header.
-        assert_eq!(texts("A=[1]\nB=\"x\n[y]\n\"\n", ".env").len(), 2);
-        // The extension only explains a parse error. It doesn't reject a valid document.
-        assert_eq!(texts("A=1\n", "app.toml").len(), 1);
+    }
+
+    #[test]
+    fn limits_the_number_of_values() {
+        for (text, format, cause) in [
+            (format!("{{{}\"\":1}}", "\"\":1,".repeat(1_000_000)), Format::Json, "1000000 entries"),
+            (format!("[{}1]", "[[[1]]],".repeat(500_001)), Format::Langfuse, "2000000 values"),
+        ] {
+            let error = convert(&text, format, Layout::Entries).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
     }
 }

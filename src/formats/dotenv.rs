@@ -1,20 +1,19 @@
 //! Reads and writes `.env` files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use anyhow::{Context as _, anyhow, ensure};
-pub(crate) use llm_config_values::dotenv::is_dotenv;
+use anyhow::{Context as _, anyhow, bail, ensure};
 use llm_config_values::dotenv::{
-    BACKTICK, DOLLAR, EMPTY, ESCAPE_COMMENT, Escape, JSON_COMMENT, Variable, parse, parse_expanded,
+    Ambiguity, BACKTICK, DOLLAR, EMPTY, ESCAPE_COMMENT, Escape, JSON_COMMENT, Variable, parse,
+    parse_expanded,
 };
-use llm_config_values::json::{RawValue, Tree, self};
+use llm_config_values::json::{self, RawValue, Tree};
 
-use crate::input;
 use crate::size::{self, Layout};
 use crate::warnings::Warnings;
 
-pub const NOT_SUBSTITUTED: &str =
-    "`$` is imported literally; variables are not expanded without `import --expand`";
+const NOT_EXPANDED: &str =
+    "variables are not expanded without `import --expand`; to keep a `$`, use single quotes";
 
 pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> {
     to_object(parse(text), warnings)
@@ -28,22 +27,31 @@ fn to_object(
     parsed: Result<Vec<Variable>, String>,
     warnings: &mut Warnings,
 ) -> anyhow::Result<Tree> {
-    let member = |Variable { line, name, value, is_json, has_reference }| {
-        if has_reference {
-            warnings.add(line, NOT_SUBSTITUTED);
-        }
-        match is_json {
-            true => Ok((name, parse_json(&value).with_context(|| format!("line {line}"))?)),
-            false => Ok((name, Tree::String(value))),
-        }
-    };
     let variables = parsed.map_err(|problem| anyhow!(problem))?;
-    variables.into_iter().map(member).collect::<anyhow::Result<_>>().map(Tree::Object)
+    let mut lines = HashMap::new();
+    let mut members = Vec::new();
+    for Variable { line, name, value, is_json, ambiguity } in variables {
+        if let Some(first) = lines.insert(name.clone(), line) {
+            bail!("lines {first} and {line}: duplicate key {name:?}");
+        }
+        match ambiguity {
+            Some(Ambiguity::Variable) => warnings.add_ambiguous(&name, line, NOT_EXPANDED),
+            Some(other) => warnings.add_ambiguous(&name, line, other.message()),
+            None => {}
+        }
+        let value = if is_json {
+            parse_json(&value).with_context(|| format!("line {line}"))?
+        } else {
+            Tree::String(value)
+        };
+        members.push((name, value));
+    }
+    Ok(Tree::Object(members))
 }
 
 fn parse_json(text: &str) -> anyhow::Result<Tree> {
     size::check_json(text, Layout::Value)?;
-    input::json(text).ok().and_then(Tree::of).with_context(|| {
+    Tree::parse(text).with_context(|| {
         format!("invalid JSON; remove `{JSON_COMMENT}` to import the value as a string")
     })
 }

@@ -9,11 +9,12 @@ use anyhow::{Context as _, bail};
 use llm_config_values::json::Tree;
 use llm_config_values::template;
 use llm_config_values::variables::{PREFIX, placeholder};
+use llm_config_yaml::NODES_MAX;
 
 use self::versions::Versions;
-use crate::input;
-use crate::size::{self, Layout};
-use crate::upload::{self, Limits};
+use crate::document;
+use crate::size::{self, Layout, TooLarge};
+use crate::upload::Limits;
 use crate::warnings::{Warnings, list_keys};
 
 /// The number of characters of a tag that a warning quotes.
@@ -28,9 +29,14 @@ pub(crate) fn read(
     limits: Limits,
     warnings: &mut Warnings,
 ) -> anyhow::Result<Tree> {
-    let json = input::json(text)?;
+    let json = document::json(text)?;
     let is_list = json.get().starts_with('[');
-    size::check_json(text, if is_list { Layout::Entries } else { Layout::Value })?;
+    let values = size::check_json(text, if is_list { Layout::Entries } else { Layout::Value })?;
+    // Unlike a JSON file, the whole export becomes a tree.
+    if values > NODES_MAX {
+        let message = format!("the file exceeds the limit of {NODES_MAX} values; split it");
+        return Err(TooLarge::Document(message).into());
+    }
     let file = Tree::of(json).context("JSON is nested too deeply")?;
     let prompts = if is_list { file.items() } else { std::slice::from_ref(&file) };
     let versions = Versions::of(prompts, limits.text_bytes())?;
@@ -46,7 +52,7 @@ pub(crate) fn read(
         match converted {
             Ok(Some(entry)) => entries.push(entry),
             Ok(None) => warnings.skipped_keys.push(format!("{PREFIX}{name}")),
-            Err(_) if versions.is_exhausted() => return Err(upload::too_large().into()),
+            Err(_) if versions.is_exhausted() => return Err(limits.too_much_text().into()),
             Err(error) => failures.push(format!("\n  {name:?}: {error:#}")),
         }
     }

@@ -2,12 +2,14 @@
 //! size in memory.
 
 pub use llm_config_domain::limits::VALUE_BYTES_MAX;
-use llm_config_yaml::{Limit, LimitError, ValueLimit};
+use llm_config_yaml::{Problem, Rejection, ValueLimit};
 
 use crate::litellm;
 
 /// Room for the fields around a value, such as an operation's key and description.
 const METADATA_BYTES: usize = 64 << 10;
+/// The number of top-level fields or items in a JSON document.
+const ENTRIES_MAX: usize = 1_000_000;
 const KEY_CHARS_SHOWN: usize = 100;
 
 /// Where the values are in a document.
@@ -64,28 +66,34 @@ impl std::fmt::Display for TooLarge {
 impl std::error::Error for TooLarge {}
 
 /// Checks a YAML document, and returns the options to deserialize it with.
-pub(crate) fn check_yaml(text: &str, layout: Layout) -> Result<serde_saphyr::Options, TooLarge> {
+pub(crate) fn check_yaml(text: &str, layout: Layout) -> anyhow::Result<serde_saphyr::Options> {
     let limit =
         ValueLimit { bytes: VALUE_BYTES_MAX + METADATA_BYTES, depth: &|key| layout.depth(key) };
     llm_config_yaml::check(text, Some(limit)).map_err(|error| match error {
-        LimitError { line, limit: Limit::Value { key, has_aliases } } => {
+        Rejection { line, problem: Problem::Value { key, has_aliases } } => {
             let cause = if has_aliases { " when its YAML aliases are expanded" } else { "" };
-            TooLarge::Value(format!("line {line}: {}{cause}", layout.too_large(&key)))
+            TooLarge::Value(format!("line {line}: {}{cause}", layout.too_large(&key))).into()
         }
-        other => TooLarge::Document(other.to_string()),
+        Rejection { problem: Problem::Tag(_), .. } => error.into(),
+        other => TooLarge::Document(other.to_string()).into(),
     })
 }
 
-/// Checks a valid JSON document without allocating.
+/// Checks a valid JSON document without allocating, and returns roughly how many values it has.
 ///
 /// A value can be longer in a file than in storage, because of escapes and number formats. This
 /// therefore rejects only values of more than three times the limit, and leaves the exact check for
 /// the write.
-pub fn check_json(json: &str, layout: Layout) -> Result<(), TooLarge> {
+pub fn check_json(json: &str, layout: Layout) -> Result<usize, TooLarge> {
+    let mut entries = 0;
+    let mut values = 0;
     let (mut depth, mut value_bytes) = (0_usize, 0);
     let (mut in_string, mut escaped, mut string_start) = (false, false, 0);
     let (mut key, value_depth) = ("", layout.depth(""));
     for (offset, byte) in json.bytes().enumerate() {
+        if !in_string && matches!(byte, b',' | b'[' | b'{') {
+            values += 1;
+        }
         match byte {
             _ if in_string => {
                 in_string = escaped || byte != b'"';
@@ -95,7 +103,14 @@ pub fn check_json(json: &str, layout: Layout) -> Result<(), TooLarge> {
             b'[' | b'{' => depth += 1,
             b']' | b'}' => depth = depth.saturating_sub(1),
             b':' if depth == 1 => key = json.get(string_start..offset).unwrap_or_default(),
-            b',' if depth <= value_depth => value_bytes = 0,
+            b',' if depth <= value_depth => {
+                value_bytes = 0;
+                entries += 1;
+                if entries >= ENTRIES_MAX {
+                    let message = format!("the file exceeds the limit of {ENTRIES_MAX} entries");
+                    return Err(TooLarge::Document(message));
+                }
+            }
             b' ' | b'\t' | b'\r' | b'\n' => continue,
             _ => {}
         }
@@ -104,5 +119,5 @@ pub fn check_json(json: &str, layout: Layout) -> Result<(), TooLarge> {
             return Err(layout.too_large(&serde_json::from_str::<String>(key).unwrap_or_default()));
         }
     }
-    Ok(())
+    Ok(values)
 }

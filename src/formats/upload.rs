@@ -1,19 +1,18 @@
 //! Reads a file that a user sent to a server.
 //!
-//! The size of a file says little about its cost. Aliases and references repeat text, and finding
-//! credentials builds the path of every value. The CLI spends its user's own memory on that, but a
-//! node has other requests to serve, so an upload has lower limits.
+//! The size of a file says little about its cost. Aliases and references repeat text. The CLI
+//! spends its user's own memory on that, but a node has other requests to serve, so an upload has
+//! lower limits.
 
 use std::path::Path;
 
 use anyhow::anyhow;
 use llm_config_domain::limits::TXN_OPS_MAX;
 use llm_config_values::credentials::credential_paths;
-use llm_config_values::json::{RawValue, Tree, self};
+use llm_config_values::json::{self, RawValue};
 use serde_saphyr::Budget;
 
 use crate::document::{self, Entries, Format, FormatOptions};
-use crate::input;
 use crate::size::{Layout, TooLarge, VALUE_BYTES_MAX};
 use crate::warnings::Warnings;
 
@@ -21,8 +20,8 @@ use crate::warnings::Warnings;
 const NODES_MAX: usize = 250_000;
 /// The size of the text, with YAML aliases and Langfuse references expanded.
 const TEXT_BYTES_MAX: usize = 8 << 20;
-/// The total length of the paths of all values.
-const PATH_BYTES_MAX: usize = 64 << 20;
+/// The same limit for the CLI.
+const LOCAL_TEXT_BYTES_MAX: usize = 64 << 20;
 /// The number of credentials in a LiteLLM file. Naming them takes quadratic time.
 const CREDENTIALS_MAX: usize = 500;
 
@@ -37,7 +36,7 @@ pub enum Limits {
 impl Limits {
     pub(crate) fn text_bytes(self) -> usize {
         match self {
-            Self::Local => usize::MAX,
+            Self::Local => LOCAL_TEXT_BYTES_MAX,
             Self::Upload => TEXT_BYTES_MAX,
         }
     }
@@ -58,24 +57,20 @@ impl Limits {
         }
     }
 
-    pub(crate) fn check_paths(self, tree: &Tree) -> Result<(), TooLarge> {
-        if self == Self::Upload && path_bytes(0, tree) > PATH_BYTES_MAX {
-            return Err(too_large());
+    /// Returns the error for a file that expands to more than [`Self::text_bytes`].
+    pub(crate) fn too_much_text(self) -> TooLarge {
+        match self {
+            Self::Local => TooLarge::Document(format!(
+                "the prompts expand to more than the limit of {} MiB; split the file",
+                LOCAL_TEXT_BYTES_MAX >> 20
+            )),
+            Self::Upload => too_large(),
         }
-        Ok(())
     }
 }
 
 pub(crate) fn too_large() -> TooLarge {
     TooLarge::Document("too large to upload; split the file, or use `llm-config import`".to_owned())
-}
-
-/// Returns the total length of the paths in `tree`, whose own path has `own_bytes`.
-fn path_bytes(own_bytes: usize, tree: &Tree) -> usize {
-    let items = tree.items().iter().map(|item| path_bytes(own_bytes + 1, item));
-    let members = tree.members().iter();
-    let members = members.map(|(name, value)| path_bytes(own_bytes + 1 + name.len(), value));
-    items.chain(members).fold(own_bytes, usize::saturating_add)
 }
 
 /// Returns the entries of an uploaded file, as compact JSON. `name` is only used to detect the format,
@@ -89,23 +84,18 @@ pub fn read(
     options.check_label(format).map_err(|problem| anyhow!(problem))?;
     let options = FormatOptions { limits: Limits::Upload, ..options };
     let mut warnings = Warnings::default();
-    let text = input::decode(contents)?;
+    let text = llm_config_text::decode(contents)?;
     let json =
         document::convert(&text, format, options, Layout::Entries, Path::new(name), &mut warnings)?;
     let mut entries = document::entries(&json)?;
     if entries.len() > TXN_OPS_MAX {
         return Err(too_large().into());
     }
-    let mut total_path_bytes = 0;
     let mut credentials = 0;
     for (key, value) in &mut entries {
         *value = RawValue::from_string(json::compact(value))?;
         if value.get().len() > VALUE_BYTES_MAX {
             return Err(Layout::Entries.too_large(key).into());
-        }
-        total_path_bytes += Tree::of(value).map_or(0, |tree| path_bytes(key.len(), &tree));
-        if total_path_bytes > PATH_BYTES_MAX {
-            return Err(too_large().into());
         }
         if format == Some(Format::Litellm) {
             credentials += credential_paths(key, value).len();
@@ -136,9 +126,7 @@ mod tests {
         for (format, file) in [
             (Format::Yaml, format!("a: &a {text}\n{}", aliases(100))),
             (Format::Yaml, format!("a: &a [{items}]\n{}", aliases(300))),
-            (Format::Json, format!(r#"{{"a": {{"{text}": [{items}]}}}}"#)),
             (Format::Dotenv, lines(TXN_OPS_MAX + 1, |n| format!("K{n}="))),
-            (Format::Litellm, format!("a:\n  ? {text}\n  : [{items}]")),
             (Format::Litellm, format!("model_list:\n{models}")),
             (
                 Format::Langfuse,
@@ -147,6 +135,22 @@ mod tests {
         ] {
             let error = read(file.as_bytes(), "", Some(format), FormatOptions::default());
             assert_eq!(error.unwrap_err().to_string(), too_large().to_string(), "{}", &file[..30]);
+        }
+    }
+
+    #[test]
+    fn deep_files_fit_the_stack_of_a_node() {
+        let key = ["a"; 79].join(".");
+        let nested = |open: &str, close: &str| format!("{}1{}", open.repeat(79), close.repeat(79));
+        for (format, file, is_valid) in [
+            (Format::Yaml, format!("a: {}", nested("{a: ", "}")), true),
+            (Format::Litellm, format!("a: {}", nested("[", "]")), true),
+            (Format::Toml, format!("a = {}", nested("[", "]")), true),
+            (Format::Toml, format!("a = {}", nested(&format!("{{{key} = "), "}")), false),
+        ] {
+            let upload = move || read(file.as_bytes(), "", Some(format), FormatOptions::default());
+            let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(upload).unwrap();
+            assert_eq!(thread.join().unwrap().is_ok(), is_valid, "{format:?}");
         }
     }
 

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use llm_config_values::credentials::mentions_credential;
 use llm_config_values::json::{RawValue, Tree};
 
 use crate::document::Entries;
 
 /// The number of items that a message lists.
 const ITEMS_SHOWN: usize = 10;
+
+pub(crate) const REFERENCE: &str = "references such as `${NAME}` are not resolved";
 
 /// A set of warnings, each with the locations it applies to.
 #[derive(Debug, Default)]
@@ -18,11 +21,42 @@ pub struct Warnings {
     messages: Vec<String>,
     /// The keys that the file contains, but that are not imported.
     pub skipped_keys: Vec<String>,
+    pub ambiguous: AmbiguousValues,
+}
+
+/// The values that another `.env` parser would read differently, with the line and the reason for each.
+#[derive(Debug, Default)]
+pub struct AmbiguousValues(BTreeMap<String, (u64, &'static str)>);
+
+impl AmbiguousValues {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn contains(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
+    /// Fails if one of the secrets that an import is about to write is ambiguous. A secret is masked, so
+    /// no one would notice a wrong value before a login fails.
+    pub fn check_secrets<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Result<(), String> {
+        let first = keys.filter_map(|key| Some((self.0.get(key)?, key))).min();
+        if let Some(((line, reason), key)) = first {
+            return Err(format!("line {line}: the secret {key:?} is ambiguous: {reason}"));
+        }
+        Ok(())
+    }
 }
 
 impl Warnings {
     pub(crate) fn add(&mut self, line: u64, warning: &'static str) {
         self.lines.entry(warning).or_default().insert(line);
+    }
+
+    /// Records a warning that becomes an error if the value of `key` is stored as a secret.
+    pub(crate) fn add_ambiguous(&mut self, key: &str, line: u64, warning: &'static str) {
+        self.add(line, warning);
+        self.ambiguous.0.insert(key.to_owned(), (line, warning));
     }
 
     /// Records a warning at a path such as `model_list[0].litellm_params`.
@@ -40,11 +74,6 @@ impl Warnings {
         self.paths.remove(warning);
     }
 
-    /// Returns the first line at which a warning was recorded.
-    pub fn first_line(&self, warning: &str) -> Option<u64> {
-        self.lines.get(warning)?.first().copied()
-    }
-
     /// Returns one message per warning, listing its first few locations.
     pub fn messages(&self) -> impl Iterator<Item = String> {
         let lines = self.lines.iter().map(|(warning, lines)| {
@@ -58,13 +87,17 @@ impl Warnings {
 
 /// A comma-separated list that keeps only its first items, and counts the others.
 #[derive(Debug, Default)]
-struct List {
+pub(crate) struct List {
     shown: Vec<String>,
     more: usize,
 }
 
 impl List {
-    fn push(&mut self, item: impl Display) {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.shown.is_empty()
+    }
+
+    pub(crate) fn push(&mut self, item: impl Display) {
         if self.shown.len() < ITEMS_SHOWN {
             self.shown.push(item.to_string());
         } else {
@@ -96,8 +129,24 @@ pub fn list_keys<'a>(keys: impl Iterator<Item = &'a str>) -> String {
     List::from_iter(keys.map(|key| format!("{key:?}"))).to_string()
 }
 
+/// Returns the warnings about the values of a file in any format.
+pub fn about_values(entries: &Entries) -> Vec<String> {
+    corruption(entries).into_iter().chain(mentioned_credentials(entries)).collect()
+}
+
+fn mentioned_credentials(entries: &Entries) -> Option<String> {
+    let mentioning = entries.iter().filter(|(key, value)| mentions_credential(key, value.get()));
+    let keys = List::from_iter(mentioning.map(|(key, _)| format!("{key:?}")));
+    if keys.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the text of {keys} mentions a key or a URL with a password, which is not encrypted automatically; if it is real, remove it and rotate it"
+    ))
+}
+
 /// Returns a warning if values contain the character that stands for undecodable bytes.
-pub fn corruption(entries: &Entries) -> Option<String> {
+fn corruption(entries: &Entries) -> Option<String> {
     // Check the raw text first to avoid parsing most values.
     let is_corrupt = |value: &RawValue| {
         let text = value.get();

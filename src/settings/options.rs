@@ -366,6 +366,15 @@ mod tests {
     }
 
     #[test]
+    fn rejects_yaml_tags() {
+        let text = "node-id: 1\ndata-dir: !ENV DATA_DIR\n";
+        let from_file = decode(text, Path::new("f")).err().unwrap().to_string();
+        for error in [from_file, crate::extra_issuers::parse(text).unwrap_err()] {
+            assert!(error.contains("line 2: unsupported YAML tag !ENV"), "{error}");
+        }
+    }
+
+    #[test]
     fn every_option_has_help_heading() {
         let command = Flags::augment_args(clap::Command::new("serve"));
         assert_eq!(command.get_arguments().count(), OPTION_NAMES.len());

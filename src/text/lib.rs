@@ -31,7 +31,12 @@ impl Error {
 
 /// Reads and [decodes](decode) a file of at most `bytes_max` bytes.
 pub fn read_file(path: impl AsRef<Path>, bytes_max: u64) -> Result<String, Error> {
-    read(File::open(path)?, bytes_max)
+    let file = File::open(path)?;
+    // A pipe has no size, so `read` checks the limit too.
+    if file.metadata()?.len() > bytes_max {
+        return Err(Error::TooLarge { bytes_max });
+    }
+    read(file, bytes_max)
 }
 
 /// Reads and [decodes](decode) a stream of at most `bytes_max` bytes.

@@ -1,280 +1,179 @@
-//! Detects plaintext credentials by their names and formats, and masks them.
+//! Finds the plaintext credentials in a value. [`classify`] has the rules for a single string.
+
+mod classify;
+mod mask;
+mod shapes;
 
 use std::collections::HashMap;
+use std::fmt::Write as _;
 
-use crate::json::{MASK, RawValue, Tree};
+use self::classify::Name;
+pub(crate) use self::classify::is_guessed_credential;
+pub use self::classify::{Kind, classify};
+pub use self::mask::{mask_credentials, masked_preview};
+pub(crate) use self::shapes::is_reference;
+use crate::json::{RawValue, Tree};
 use crate::rollout::target_key;
+use crate::variables::messages;
 
-/// Field name suffixes that indicate a credential, in lowercase and without separators.
-const CREDENTIAL_NAMES: &str = "apikey apikeys secret secretkey accesskey masterkey privatekey \
-    saltkey encryptionkey signingkey subscriptionkey password passwd accesstoken apitoken authtoken \
-    authvalue authorization";
-/// Providers whose `…_KEY` or `…_TOKEN` is a credential.
-const PROVIDERS: &str = "anthropic aws azure bedrock claude cohere deepseek discord fireworks \
-    gemini github google groq hf_ huggingface mistral openai openrouter perplexity pinecone \
-    replicate slack telegram together xai";
-/// The prefixes of well-known providers' keys, and of this product's tokens.
-const KEY_PREFIXES: &str = "sk- sk_live_ sk_test_ AIza AKIA ghp_ github_pat_ gsk_ hf_ lcm_ lsv2_ \
-    nvapi- pcsk_ pplx- r8_ tvly- xai- xoxb- https://hooks.slack.com/";
-const KEY_LENGTH_MIN: usize = 20;
-/// A shorter salt is more likely a setting, such as `none` or `v2`.
-const SALT_LENGTH_MIN: usize = 6;
 /// The prefix that LiteLLM uses for environment variable references.
 pub const VARIABLE: &str = "os.environ/";
 
-/// Returns true if a string looks like an API key or password, based on its path or contents.
-fn is_credential(path: &str, text: &str) -> bool {
-    if matches!(text, "" | "null" | "true" | "false") || text.contains(VARIABLE) {
-        return false;
-    }
-    let path = path.trim_end_matches(|char: char| char.is_ascii_digit() || "[]_".contains(char));
-    let name = path.rsplit('.').next().unwrap_or(path).to_ascii_lowercase();
-    let joined = name.replace(['-', '_'], "");
-    // These suffixes also end names such as `SORT_KEY` and `EOS_TOKEN`.
-    let is_key = ["key", "token", "_pass", "_pwd"].iter().any(|end| name.ends_with(end))
-        && !name.contains("publi")
-        && text.parse::<f64>().is_err()
-        && (is_opaque(text)
-            || !(name.ends_with("key") || name.ends_with("token"))
-            || PROVIDERS.split(' ').any(|provider| name.contains(provider)));
-    let is_header = |field: &str| text.to_ascii_lowercase().contains(field);
-    is_key
-        || (name.ends_with("headers")
-            && ["authorization=", "key=", "token="].into_iter().any(is_header))
-        || (name.ends_with("dsn") && text.contains('@'))
-        || CREDENTIAL_NAMES.split(' ').any(|end| joined.ends_with(end))
-        || is_provider_key(text)
-        || ["PRIVATE KEY-----", ";AccountKey=", ";Password="].iter().any(|part| text.contains(part))
-        || has_password(text)
-}
+/// The length after which a path omits further names. Every item under a long name has its own path.
+const PATH_BYTES_MAX: usize = 1024;
+/// The number of paths that are listed for one value.
+const PATHS_MAX: usize = 1_000;
 
-fn is_opaque(text: &str) -> bool {
-    text.len() >= KEY_LENGTH_MIN
-        && text.contains(|char: char| char.is_ascii_digit())
-        && text.chars().all(|char| char.is_ascii_alphanumeric() || "+-./:=_".contains(char))
-}
-
-fn is_provider_key(text: &str) -> bool {
-    is_opaque(text) && KEY_PREFIXES.split(' ').any(|prefix| text.starts_with(prefix))
-}
-
-/// Returns true for a credential whose name could also belong to a setting, such as `NEO4J_AUTH`.
-fn is_ambiguously_named_credential(key: &str, text: &str) -> bool {
-    let is_setting = ["enabled", "disabled", "default", "random", "required", "optional"]
-        .iter()
-        .any(|word| text.eq_ignore_ascii_case(word));
-    if is_setting || text.contains(VARIABLE) {
-        return false;
-    }
-    let key = key.to_ascii_lowercase();
-    let words: Vec<&str> = key.split(['_', '-', '.', '/']).collect();
-    match words.as_slice() {
-        [.., "secret", "key", "base"] => !text.is_empty(),
-        [.., "salt"] => text.len() >= SALT_LENGTH_MIN && !text.contains(' '),
-        // Neo4j expects `user/password`, which is a path under any other name.
-        [.., "neo4j", "auth"] => text.contains('/'),
-        [.., "auth"] => is_login(text),
-        _ => false,
-    }
-}
-
-/// Returns true if a string counts as a credential only because of an ambiguous name.
-pub(crate) fn is_guessed_credential(key: &str, text: &str) -> bool {
-    is_ambiguously_named_credential(key, text) && !is_credential(key, text)
-}
-
-/// Returns true for `user:password` or a token, as opposed to a method's name or an address.
-fn is_login(text: &str) -> bool {
-    if let Some((user, password)) = text.split_once(':') {
-        let is_user = user.chars().all(|char| char.is_ascii_alphanumeric() || "-_".contains(char));
-        let is_address = password.contains('/') || password.parse::<u16>().is_ok();
-        return is_user && !is_address && !password.is_empty() && !password.contains(' ');
-    }
-    let token = text.trim_start_matches("Basic ").trim_start_matches("Bearer ");
-    token.len() >= KEY_LENGTH_MIN
-        && token.contains(|char: char| char.is_ascii_digit())
-        && token.chars().all(|char| char.is_ascii_alphanumeric() || "+=".contains(char))
-}
-
-/// Returns true for a URL with a password, such as `postgresql://user:password@host/database`.
-fn has_password(text: &str) -> bool {
-    let host = text.split_once("://").and_then(|(_, rest)| rest.split(['/', ' ']).next());
-    let user = host.and_then(|host| host.rsplit_once('@'));
-    user.is_some_and(|(user, _)| user.contains(':'))
-}
-
-/// Returns the paths of the credentials in an entry's value.
+/// Returns the paths of the first credentials in an entry's value.
 #[must_use]
 pub fn credential_paths(key: &str, value: &RawValue) -> Vec<String> {
     let mut paths = Vec::new();
     if let Some(mut tree) = Tree::of(value) {
-        visit_credentials(&mut tree, key, &mut |path, _| paths.push(path.to_owned()));
+        visit_credentials(&mut tree, key, &mut |path, _| {
+            if paths.len() < PATHS_MAX {
+                paths.push(path.to_owned());
+            }
+        });
     }
     paths
 }
 
-/// Returns true if an entry's value is a credential or contains one.
+/// Returns true if an entry's value is a credential or has one in a field.
 #[must_use]
 pub fn has_credential(key: &str, json: &str) -> bool {
-    let value = serde_json::from_str::<&RawValue>(json);
-    value.is_ok_and(|value| !credential_paths(key, value).is_empty())
+    RawValue::parse(json).is_ok_and(|value| !credential_paths(key, value).is_empty())
 }
 
-/// Returns an entry's JSON with its credentials masked, or `None` if there is nothing to mask.
+/// Returns true if a prompt or other text in an entry's value quotes a key or a URL with a password.
+/// That is often an example, so it only deserves a warning.
 #[must_use]
-pub fn masked(key: &str, json: &str) -> Option<String> {
-    let value = serde_json::from_str::<&RawValue>(json).ok()?;
-    let [_, shown] = mask_credentials(key, [None, Some(value)]);
-    let shown = shown?;
-    (shown.get() != value.get()).then(|| shown.get().to_owned())
+pub fn mentions_credential(key: &str, json: &str) -> bool {
+    let Some(mut tree) = Tree::parse(json) else { return false };
+    // Few values have anything to mask, and this check is faster than classifying every field.
+    if !mask::mask_embedded_keys(&mut tree.clone(), &mut HashMap::new()) {
+        return false;
+    }
+    visit_credentials(&mut tree, key, &mut |_, credential| *credential = Tree::Array(Vec::new()));
+    mask::mask_embedded_keys(&mut tree, &mut HashMap::new())
 }
 
-/// Like [`masked`], but also masks the keys within longer text, such as a prompt.
-#[must_use]
-pub fn masked_preview(key: &str, json: &str) -> Option<String> {
-    let original = Tree::parse(json)?;
-    let mut shown = original.clone();
-    visit_credentials(&mut shown, key, &mut |_, credential| {
-        *credential = Tree::String(MASK.trim_matches('"').to_owned());
-    });
-    mask_embedded_keys(&mut shown, &mut HashMap::new());
-    (shown != original).then(|| shown.compact())
-}
-
-/// Masks the credentials in an entry's old and new value. A credential that differs between the two
-/// is marked, so that the diff still shows the change.
-#[must_use]
-pub fn mask_credentials(key: &str, values: [Option<&RawValue>; 2]) -> [Option<Box<RawValue>>; 2] {
-    let mut seen = HashMap::new();
-    values.map(|value| {
-        let value = value?;
-        let Some(mut tree) = Tree::of(value) else { return Some(value.to_owned()) };
-        let mut is_masked = false;
-        visit_credentials(&mut tree, key, &mut |path, credential| {
-            let text = credential.compact();
-            let is_changed =
-                seen.insert(path.to_owned(), text.clone()).is_some_and(|old| old != text);
-            let suffix = if is_changed { " (changed)" } else { "" };
-            *credential = Tree::String(MASK.trim_matches('"').to_owned() + suffix);
-            is_masked = true;
-        });
-        if is_masked { RawValue::from_string(tree.compact()).ok() } else { Some(value.to_owned()) }
-    })
-}
-
-/// Masks the API keys within longer text, such as a prompt. `seen` numbers the distinct keys, so that
-/// two values still differ where a key was replaced.
-pub(crate) fn mask_embedded_keys(tree: &mut Tree, seen: &mut HashMap<String, usize>) {
-    match tree {
-        Tree::Plain(_) => {}
-        Tree::String(text) => *text = without_keys(text, seen),
-        Tree::Array(items) => items.iter_mut().for_each(|item| mask_embedded_keys(item, seen)),
-        Tree::Object(fields) => {
-            for (_, value) in fields {
-                mask_embedded_keys(value, seen);
+/// Calls `visit` with the path and value of each credential in the value of the entry `key`. YAML
+/// reads a numeric password as a number, so the value isn't always a string.
+pub fn visit_credentials(tree: &mut Tree, key: &str, visit: &mut impl FnMut(&str, &mut Tree)) {
+    if let Tree::String(text) = tree {
+        if classify(key, text) == Kind::Credential {
+            visit(key, tree);
+        }
+        return;
+    }
+    // A rollout's candidate is a value of the key that it targets.
+    if let (Some(target), Tree::Object(fields)) = (target_key(key), &mut *tree) {
+        for (field, value) in fields {
+            if field == "value" {
+                visit_credentials(value, target, visit);
+            } else {
+                visit_field(field, Name::of(field), value, &mut key.to_owned(), visit);
             }
         }
+        return;
     }
+    visit_nested(tree, Name::of(key), &mut key.to_owned(), visit);
 }
 
-fn without_keys(text: &str, seen: &mut HashMap<String, usize>) -> String {
-    // URLs come first, because they contain the punctuation that ends a key.
-    let text = mask_words(text, char::is_whitespace, has_secret_url, seen);
-    let ends_key = |char: char| !char.is_ascii_alphanumeric() && !"-_".contains(char);
-    mask_words(&text, ends_key, is_provider_key, seen)
-}
-
-/// Returns true if a word contains a webhook URL or a URL with a password, even within punctuation.
-fn has_secret_url(word: &str) -> bool {
-    let ends_url = |char: char| !char.is_ascii_alphanumeric() && !"-./:_".contains(char);
-    has_password(word)
-        || word
-            .split(ends_url)
-            .any(|part| part.find("https://").is_some_and(|start| is_provider_key(&part[start..])))
-}
-
-fn mask_words(
-    text: &str,
-    is_separator: fn(char) -> bool,
-    is_secret: fn(&str) -> bool,
-    seen: &mut HashMap<String, usize>,
-) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for part in text.split_inclusive(is_separator) {
-        let word = part.trim_end_matches(is_separator);
-        if is_secret(word) {
-            let next_number = seen.len() + 1;
-            let number = seen.entry(word.to_owned()).or_insert(next_number);
-            shown += &part.replace(word, &format!("(masked key {number})"));
-        } else {
-            shown += part;
-        }
-    }
-    shown
-}
-
-/// Calls `visit` with the path and value of each credential. YAML reads a numeric password as a
-/// number, so the value isn't always a string.
-pub fn visit_credentials(tree: &mut Tree, path: &str, visit: &mut impl FnMut(&str, &mut Tree)) {
-    // Ambiguous names count only for a whole string value. An import rejects any other credential,
-    // because it can't become a secret, so a wrong guess would fail the import.
-    if tree.as_str().is_some_and(|text| is_ambiguously_named_credential(path, text)) {
-        visit(path, tree);
-    } else {
-        visit_nested(tree, path, visit);
-    }
-}
-
-fn visit_nested(tree: &mut Tree, path: &str, visit: &mut impl FnMut(&str, &mut Tree)) {
+/// `name` is that of the nearest field. `path` is restored before the function returns.
+fn visit_nested(
+    tree: &mut Tree,
+    name: Name,
+    path: &mut String,
+    visit: &mut impl FnMut(&str, &mut Tree),
+) {
+    let is_prompt = messages(tree).is_some();
+    // Kubernetes lists variables as `{name: DB_PASSWORD, value: …}`.
+    let variable = tree.get("name").and_then(Tree::as_str).map(Name::of);
     match tree {
         Tree::Array(items) => {
+            let length = path.len();
             for (index, item) in items.iter_mut().enumerate() {
-                visit_nested(item, &format!("{path}[{index}]"), visit);
+                let _infallible = write!(path, "[{index}]");
+                visit_nested(item, name, path, visit);
+                path.truncate(length);
             }
         }
         Tree::Object(fields) => {
-            for (name, value) in fields {
-                match target_key(path) {
-                    // A rollout's candidate is a value of the key that it targets.
-                    Some(key) if name == "value" => visit_credentials(value, key, visit),
-                    _ if path.is_empty() => visit_nested(value, name, visit),
-                    _ => visit_nested(value, &format!("{path}.{name}"), visit),
-                }
+            for (field, value) in fields {
+                let name = match (field.as_str(), variable) {
+                    ("messages" | "variables", _) if is_prompt => continue,
+                    ("value", Some(variable)) => variable,
+                    _ => Name::of(field),
+                };
+                visit_field(field, name, value, path, visit);
             }
         }
         Tree::Plain(text) | Tree::String(text) => {
-            if is_credential(path, text) {
+            if name.is_credential(text) {
                 visit(path, tree);
             }
         }
     }
 }
 
+fn visit_field(
+    field: &str,
+    name: Name,
+    value: &mut Tree,
+    path: &mut String,
+    visit: &mut impl FnMut(&str, &mut Tree),
+) {
+    let length = path.len();
+    if length > 0 {
+        path.push('.');
+    }
+    path.push_str(&field[..field.floor_char_boundary(PATH_BYTES_MAX.saturating_sub(length))]);
+    visit_nested(value, name, path, visit);
+    path.truncate(length);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn paths(key: &str, json: &str) -> Vec<String> {
+        credential_paths(key, RawValue::parse(json).unwrap())
+    }
+
     #[test]
-    fn recognizes_credentials_by_name_provider_or_format() {
-        for line in [
-            "OPENAI_API_KEY=x",
-            "OPENAI_API_KEY_2=x",
-            "client.apiKey=x",
-            "api_keys[1]=x",
-            "AZURE_OPENAI_KEY=abc",
-            "HF_TOKEN=abc",
-            "DB_PASS=hunter",
-            "OTEL_EXPORTER_OTLP_HEADERS=Authorization=Bearer x",
-            "SENTRY_DSN=https://abc@sentry.example/1",
-            "REDIS_PASSWORD=1234",
-            "SERVICE_KEY=0123456789abcdef0123456789abcdef",
-            "ROUTER=sk-or-v1-0123456789abcdef",
-            "DB=postgres://me:hunter@db/x",
-            "VERTEX={\"private_key\": \"-----BEGIN PRIVATE KEY-----\"}",
-        ] {
-            let (path, text) = line.split_once('=').unwrap();
-            assert!(is_credential(path, text), "{line}");
-        }
+    fn finds_nested_credentials() {
+        let json = r#"{
+            "api_keys": ["x", "${KEY}"],
+            "password": 1234,
+            "extra_headers": {"Helicone-Auth": "Bearer sk-helicone-0123456789abcdefgh"},
+            "env": [{"name": "DB_PASSWORD", "value": "x"}, {"name": "DB_HOST", "value": "x"}],
+            "model_info": {"stop_token": "END"}
+        }"#;
+        assert_eq!(
+            paths("a", json),
+            ["a.api_keys[0]", "a.password", "a.extra_headers.Helicone-Auth", "a.env[0].value"]
+        );
+    }
+
+    #[test]
+    fn only_the_parameters_of_a_prompt_can_be_credentials() {
+        let json = r#"{
+            "messages": [{"role": "user", "content": "postgres://user:password@host/db"}],
+            "variables": {"password": "temporary"},
+            "params": {"prompt_cache_key": "support-assistant-v2", "api_key": "x"}
+        }"#;
+        assert_eq!(paths("prompt/a", json), ["prompt/a.params.api_key"]);
+        assert!(mentions_credential("prompt/a", json));
+        assert!(!mentions_credential("DB", r#""postgres://user:password@host/db""#));
+    }
+
+    #[test]
+    fn limits_the_size_of_paths() {
+        let name = "é".repeat(50_000) + "_password";
+        let paths = paths("a", &format!(r#"{{"{name}": [{}]}}"#, [r#""x""#; 5_000].join(",")));
+        assert_eq!(paths.len(), PATHS_MAX);
+        assert!(paths.iter().all(|path| path.len() < PATH_BYTES_MAX + 10));
     }
 
     #[test]
@@ -310,48 +209,6 @@ mod tests {
             ("experiment", r#"{"salt": "checkout-v2"}"#),
         ] {
             assert!(!has_credential(key, json), "{key}={json}");
-        }
-    }
-
-    #[test]
-    fn previews_mask_keys_and_urls_within_text() {
-        for word in [
-            "sk-planted-0123456789",
-            "(https://hooks.slack.com/services/T0/B0/x),",
-            "postgres://me:hunter@db/x",
-        ] {
-            let json = format!(r#""See https://example.com/ and {word} now""#);
-            let expected = r#""See https://example.com/ and (masked key 1) now""#;
-            assert_eq!(masked_preview("note", &json).as_deref(), Some(expected));
-            assert!(!has_credential("note", &json), "{json}");
-        }
-        assert_eq!(masked_preview("note", r#""See https://example.com/""#), None);
-    }
-
-    #[test]
-    fn masks_only_credentials() {
-        assert_eq!(masked("DB_PASS", r#""hunter""#).as_deref(), Some(MASK));
-        let client = masked("client", r#"{"api_key": "x", "rpm": 1e3}"#);
-        assert_eq!(client.as_deref(), Some(r#"{"api_key":"********","rpm":1e3}"#));
-        assert_eq!(masked("client", r#"{"rpm": 1e3}"#), None);
-    }
-
-    #[test]
-    fn ignores_settings_that_resemble_credentials() {
-        for line in [
-            "OPENAI_API_KEY=",
-            "OPENAI_MAX_TOKEN=4096",
-            "EOS_TOKEN=<|end_of_text_marker_1|>",
-            "SORT_KEY=created_at",
-            "LOCALE=sk-SK",
-            "USE_SECRET=true",
-            "LANGFUSE_PUBLIC_KEY=pk-lf-0123456789abcdef0123",
-            "GOOGLE_APPLICATION_CREDENTIALS=/run/secrets/key.json",
-            "model/openai[0].model_info.stop_token=END",
-            "api_key=os.environ/OPENAI_API_KEY",
-        ] {
-            let (path, text) = line.split_once('=').unwrap();
-            assert!(!is_credential(path, text), "{line}");
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Parses `.env` files. Values are strings, except on the lines that an export marks with a comment.
 //! Variables are only expanded on request.
+//!
+//! The format has no specification. Where python-dotenv, Node's dotenv and Docker Compose read a
+//! line differently, the variable has an [`Ambiguity`].
 
 mod expand;
 
 use std::collections::BTreeSet;
 
 use expand::Definitions;
-
-pub const TOML_UNSUPPORTED: &str =
-    "TOML is not supported; supported formats: json, yaml, dotenv, litellm, langfuse";
 
 /// Marks a value that isn't a string, so that an import restores its type.
 pub const JSON_COMMENT: &str = "# llm-config: json";
@@ -23,6 +23,8 @@ pub const DOLLAR: Escape = ("_DOLLAR", "$");
 pub const BACKTICK: Escape = ("_BACKTICK", "`");
 pub const EMPTY: Escape = ("_EMPTY", "");
 
+const VARIABLES_MAX: usize = 100_000;
+
 /// A variable's name and value.
 pub type Escape = (&'static str, &'static str);
 
@@ -32,31 +34,64 @@ pub struct Variable {
     pub value: String,
     /// Whether an export marked the value as JSON.
     pub is_json: bool,
-    /// Whether a shell would have expanded a `$` in the value.
-    pub has_reference: bool,
+    pub ambiguity: Option<Ambiguity>,
+}
+
+/// Syntax that `.env` parsers disagree about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ambiguity {
+    /// A `$` that some parsers expand, in a file that is read without expansion.
+    Variable,
+    /// An unquoted `\$`. It is an escape if variables are expanded, as in a shell.
+    EscapedDollar,
+    /// `$$`, which is kept. Compose reads it as `$`.
+    DoubleDollar,
+    /// A leading backtick, which is read as a quote, as in Node's dotenv.
+    Backtick,
+    /// A `#` without a space before it, which is kept. Node's dotenv starts a comment there.
+    Hash,
+}
+
+impl Ambiguity {
+    /// Describes the problem and its fix, without the value.
+    #[must_use]
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::Variable => "variables are not expanded; to keep a `$`, use single quotes",
+            Self::EscapedDollar => {
+                "only some .env parsers read `\\$` as `$`; put the exact value in single quotes"
+            }
+            Self::DoubleDollar => {
+                "only some .env parsers read `$$` as `$`; put the exact value in single quotes"
+            }
+            Self::Backtick => {
+                "only some .env parsers read a backtick as a quote; use single or double quotes"
+            }
+            Self::Hash => {
+                "only some .env parsers start a comment at a `#` without a space before it; quote the value, or add the space"
+            }
+        }
+    }
 }
 
 /// Splits a `NAME=VALUE` line into the name and the unparsed value.
-fn assignment(line: &str) -> Option<(&str, &str)> {
+///
+/// # Errors
+/// Describes why the line isn't an assignment, without quoting it.
+pub fn assignment(line: &str) -> Result<(&str, &str), &'static str> {
     let line = line.trim_start();
-    let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
+    if line.starts_with('[') {
+        return Err("expected NAME=VALUE, without sections");
+    }
+    let without_export = line.strip_prefix("export ").unwrap_or(line);
+    let (name, value) = without_export.split_once('=').ok_or("expected NAME=VALUE")?;
     let name = name.trim();
-    let is_name_char = |char: char| char.is_ascii_alphanumeric() || "_.-".contains(char);
-    (!name.is_empty() && name.chars().all(is_name_char)).then_some((name, value))
-}
-
-/// Returns true if `line` is a TOML table header such as `[section]`.
-fn is_toml_section(line: &str) -> bool {
-    let header = line.split('#').next().unwrap_or_default().trim();
-    header.starts_with('[') && header.ends_with(']')
-}
-
-/// Returns true if the first line that isn't blank or a comment is an assignment.
-#[must_use]
-pub fn is_dotenv(text: &str) -> bool {
-    let mut lines = text.lines().map(str::trim);
-    let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
-    first.and_then(assignment).is_some()
+    match name.chars().find(|char| !char.is_ascii_alphanumeric() && !"_.-".contains(*char)) {
+        None if name.is_empty() => Err("expected NAME=VALUE"),
+        None => Ok((name, value)),
+        Some(':') => Err("a name can't contain `:`; use letters, digits, `_`, `.` and `-`"),
+        Some(_) => Err("expected NAME=VALUE, with only letters, digits, `_`, `.` and `-` in NAME"),
+    }
 }
 
 /// # Errors
@@ -73,105 +108,225 @@ pub fn parse_expanded(text: &str) -> Result<Vec<Variable>, String> {
     parse_with(text, Some(Definitions::default()))
 }
 
-fn parse_with(text: &str, mut definitions: Option<Definitions>) -> Result<Vec<Variable>, String> {
+fn parse_with(text: &str, definitions: Option<Definitions>) -> Result<Vec<Variable>, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let (mut members, mut escapes) = (Vec::new(), BTreeSet::new());
-    let (mut rest, mut line) = (text.as_str(), 1);
+    let mut parser = Parser { definitions, escapes: BTreeSet::new(), variables: Vec::new() };
+    let mut rest = text.as_str();
+    let mut line = 1;
     while !rest.is_empty() {
-        let (first, mut after) = rest.split_once('\n').unwrap_or((rest, ""));
-        if !matches!(first.trim_start().chars().next(), None | Some('#')) {
-            if is_toml_section(first) {
-                return Err(format!("line {line}: {TOML_UNSUPPORTED}"));
-            }
-            let (name, plain) =
-                assignment(first).ok_or_else(|| format!("line {line}: expected NAME=VALUE"))?;
-            // A quoted value can span multiple lines.
-            let remainder =
-                rest.split_at(first.len() - plain.len()).1.trim_start_matches([' ', '\t']);
-            let mut dollars = Vec::new();
-            let literal = match remainder.chars().next() {
-                Some('\'') => Some(remainder[1..].split_once('\'').map(|(v, b)| (v.to_owned(), b))),
-                Some('"') => Some(unescape(&remainder[1..], &escapes, &mut dollars)),
-                _ => None,
-            };
-            let (mut value, comment) = match literal {
-                Some(literal) => {
-                    let (value, remainder) =
-                        literal.ok_or_else(|| format!("line {line}: unterminated quote"))?;
-                    let (tail, next) = remainder.split_once('\n').unwrap_or((remainder, ""));
-                    after = next;
-                    if !matches!(tail.trim_start().chars().next(), None | Some('#')) {
-                        return Err(format!(
-                            "line {line}: unexpected text after the closing quote"
-                        ));
-                    }
-                    (value, tail.trim())
-                }
-                None => {
-                    let comment = plain.find(" #").or_else(|| plain.find("\t#"));
-                    let (value, comment) = plain.split_at(comment.unwrap_or(plain.len()));
-                    dollars.extend(value.trim().match_indices('$').map(|(offset, _)| offset));
-                    (value.trim().to_owned(), comment.trim())
-                }
-            };
-            let mut has_reference =
-                value.contains('$') && !remainder.starts_with('\'') && !escapes.contains(&DOLLAR);
-            if let Some(definitions) = &mut definitions {
-                value = definitions
-                    .add(name, &value, &dollars)
-                    .map_err(|problem| format!("line {line}: {problem}"))?;
-                has_reference = false;
-            }
-            match ESCAPES.into_iter().find(|escape| escape.0 == name) {
-                Some(escape) if comment == ESCAPE_COMMENT => escapes.extend([escape]),
-                _ => {
-                    let (name, is_json) = (name.to_owned(), comment == JSON_COMMENT);
-                    members.push(Variable { line, name, value, is_json, has_reference });
-                }
-            }
+        let after = parser.read(rest, line).map_err(|problem| format!("line {line}: {problem}"))?;
+        if parser.variables.len() > VARIABLES_MAX {
+            return Err(format!("the file exceeds the limit of {VARIABLES_MAX} variables"));
         }
-        let read = rest.split_at(rest.len() - after.len()).0;
-        line += read.matches('\n').count() as u64;
+        line += rest[..rest.len() - after.len()].matches('\n').count() as u64;
         rest = after;
     }
-    if members.is_empty() {
+    if parser.variables.is_empty() {
         return Err("no NAME=VALUE lines found".into());
     }
-    Ok(members)
+    Ok(parser.variables)
 }
 
-/// Unescapes a double-quoted string and returns it with the input after the closing quote. Adds the
-/// offset of each `$` that wasn't escaped to `dollars`.
-fn unescape<'t>(
-    text: &'t str,
-    escapes: &BTreeSet<Escape>,
-    dollars: &mut Vec<usize>,
-) -> Option<(String, &'t str)> {
-    let mut value = String::new();
-    let mut chars = text.chars();
-    loop {
-        match chars.next()? {
-            '"' => return Some((value, chars.as_str())),
-            '\\' => match chars.next()? {
-                'n' => value.push('\n'),
-                'r' => value.push('\r'),
-                't' => value.push('\t'),
-                char @ ('"' | '\\' | '$' | '\'') => value.push(char),
-                char => value.extend(['\\', char]),
-            },
-            '$' => {
-                let rest = chars.as_str();
-                let expansion = escapes.iter().find_map(|&(name, text)| {
-                    Some((text, rest.strip_prefix('{')?.strip_prefix(name)?.strip_prefix('}')?))
-                });
-                if expansion.is_none() {
-                    dollars.push(value.len());
+struct Parser {
+    /// The earlier variables, if references are expanded.
+    definitions: Option<Definitions>,
+    /// The escapes that the file has defined so far.
+    escapes: BTreeSet<Escape>,
+    variables: Vec<Variable>,
+}
+
+/// A value without its quotes and escapes.
+#[derive(Default)]
+struct Value {
+    text: String,
+    /// The offset of each `$` that can start a reference.
+    dollars: Vec<usize>,
+    ambiguity: Option<Ambiguity>,
+}
+
+impl Parser {
+    /// Reads the comment or assignment at the start of `text`, and returns the following lines.
+    fn read<'t>(&mut self, text: &'t str, line: u64) -> Result<&'t str, &'static str> {
+        let (first, after) = split_line(text);
+        if is_blank_or_comment(first) {
+            return Ok(after);
+        }
+        let (name, unparsed) = assignment(first)?;
+        // A quoted value can span multiple lines.
+        let (mut value, rest) = self.value(&text[first.len() - unparsed.len()..])?;
+        let (comment, after) = split_line(rest);
+        if !is_blank_or_comment(comment) {
+            return Err("unexpected text after the closing quote");
+        }
+        if let Some(definitions) = &mut self.definitions {
+            value.text = definitions.add(name, &value.text, &value.dollars)?;
+        } else if !value.dollars.is_empty() {
+            value.ambiguity.get_or_insert(Ambiguity::Variable);
+        }
+        match ESCAPES.into_iter().find(|escape| escape.0 == name) {
+            Some(escape) if comment.trim() == ESCAPE_COMMENT => self.escapes.extend([escape]),
+            _ => self.variables.push(Variable {
+                line,
+                name: name.to_owned(),
+                value: value.text,
+                is_json: comment.trim() == JSON_COMMENT,
+                ambiguity: value.ambiguity,
+            }),
+        }
+        Ok(after)
+    }
+
+    /// Reads the value at the start of `text`, and returns it with the text that follows.
+    fn value<'t>(&self, text: &'t str) -> Result<(Value, &'t str), &'static str> {
+        const UNTERMINATED: &str = "unterminated quote";
+        let literal =
+            |text: &str, ambiguity| Value { text: text.to_owned(), dollars: Vec::new(), ambiguity };
+        let trimmed = text.trim_start_matches([' ', '\t']);
+        if let Some(quoted) = trimmed.strip_prefix('\'') {
+            let (inner, rest) = quoted.split_once('\'').ok_or(UNTERMINATED)?;
+            return Ok((literal(inner, None), rest));
+        }
+        if let Some(quoted) = trimmed.strip_prefix('"') {
+            return self.double_quoted(quoted).ok_or(UNTERMINATED);
+        }
+        if let Some(quoted) = trimmed.strip_prefix('`')
+            && let Some((inner, rest)) = quoted.split_once('`')
+            && is_blank_or_comment(split_line(rest).0)
+        {
+            return Ok((literal(inner, Some(Ambiguity::Backtick)), rest));
+        }
+        let (line, _) = split_line(text);
+        let mut hashes = line.match_indices('#').map(|(offset, _)| offset);
+        let comment_start = hashes.find(|offset| line[..*offset].ends_with([' ', '\t']));
+        let (unquoted, rest) = text.split_at(comment_start.unwrap_or(line.len()));
+        Ok((self.unquoted(unquoted.trim()), rest))
+    }
+
+    fn unquoted(&self, text: &str) -> Value {
+        let mut value = Value::default();
+        let mut chars = text.chars();
+        while let Some(char) = chars.next() {
+            let rest = chars.as_str();
+            match char {
+                '\\' if rest.starts_with('$') => {
+                    value.text.push_str(if self.definitions.is_some() { "$" } else { "\\$" });
+                    value.ambiguity = Some(Ambiguity::EscapedDollar);
+                    chars.next();
                 }
-                let (text, rest) = expansion.unwrap_or(("$", rest));
-                value.push_str(text);
-                chars = rest.chars();
+                '$' => chars = value.push_dollar(rest).chars(),
+                '#' => {
+                    value.text.push('#');
+                    value.ambiguity = Some(Ambiguity::Hash);
+                }
+                char => value.text.push(char),
             }
-            char => value.push(char),
+        }
+        value
+    }
+
+    /// Unescapes a double-quoted string, and returns it with the text after the closing quote.
+    fn double_quoted<'t>(&self, text: &'t str) -> Option<(Value, &'t str)> {
+        let mut value = Value::default();
+        let mut chars = text.chars();
+        loop {
+            match chars.next()? {
+                '"' => return Some((value, chars.as_str())),
+                '\\' => match chars.next()? {
+                    'n' => value.text.push('\n'),
+                    'r' => value.text.push('\r'),
+                    't' => value.text.push('\t'),
+                    char @ ('"' | '\\' | '$' | '\'') => value.text.push(char),
+                    char => value.text.extend(['\\', char]),
+                },
+                '$' => {
+                    let rest = chars.as_str();
+                    let escape = self.escapes.iter().find_map(|&(name, text)| {
+                        Some((text, rest.strip_prefix('{')?.strip_prefix(name)?.strip_prefix('}')?))
+                    });
+                    if let Some((text, rest)) = escape {
+                        value.text.push_str(text);
+                        chars = rest.chars();
+                    } else {
+                        chars = value.push_dollar(rest).chars();
+                    }
+                }
+                char => value.text.push(char),
+            }
+        }
+    }
+}
+
+impl Value {
+    /// Adds an unescaped `$` that is followed by `rest`, and returns the text to continue with.
+    fn push_dollar<'t>(&mut self, rest: &'t str) -> &'t str {
+        if let Some(rest) = rest.strip_prefix('$') {
+            self.text.push_str("$$");
+            self.ambiguity = Some(Ambiguity::DoubleDollar);
+            return rest;
+        }
+        if rest.starts_with(|next: char| next.is_ascii_alphanumeric() || "_{(".contains(next)) {
+            self.dollars.push(self.text.len());
+        }
+        self.text.push('$');
+        rest
+    }
+}
+
+fn split_line(text: &str) -> (&str, &str) {
+    text.split_once('\n').unwrap_or((text, ""))
+}
+
+fn is_blank_or_comment(line: &str) -> bool {
+    matches!(line.trim_start().chars().next(), None | Some('#'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_the_values_that_parsers_disagree_about() {
+        use Ambiguity::{Backtick, DoubleDollar, EscapedDollar, Hash};
+        for (text, literal, expanded, ambiguity) in [
+            (r"pa\$USER", r"pa\$USER", "pa$USER", Some(EscapedDollar)),
+            ("`it's \"x\" #1` # why", "it's \"x\" #1", "it's \"x\" #1", Some(Backtick)),
+            ("pa$$USER", "pa$$USER", "pa$$USER", Some(DoubleDollar)),
+            ("\"pa$$\"", "pa$$", "pa$$", Some(DoubleDollar)),
+            ("pa#ss # why", "pa#ss", "pa#ss", Some(Hash)),
+            ("#ss", "#ss", "#ss", Some(Hash)),
+            (" # why", "", "", None),
+            ("a\t# why # not", "a", "a", None),
+            ("`a", "`a", "`a", None),
+            (r"C:\5$", r"C:\5$", r"C:\5$", None),
+            (r#""pa\$USER#""#, "pa$USER#", "pa$USER#", None),
+            (r"'`pa\$$USER#'", r"`pa\$$USER#", r"`pa\$$USER#", None),
+        ] {
+            let file = format!("USER=app\nV={text}\nLAST=1");
+            for (parsed, value) in [(parse(&file), literal), (parse_expanded(&file), expanded)] {
+                let variables = parsed.unwrap();
+                assert_eq!((&*variables[1].value, variables[1].ambiguity), (value, ambiguity));
+                assert_eq!(variables[2].line, 3);
+            }
+        }
+    }
+
+    #[test]
+    fn a_variable_is_ambiguous_unless_it_is_expanded() {
+        let file = "USER=app\nV=pa$USER";
+        assert_eq!(parse(file).unwrap()[1].ambiguity, Some(Ambiguity::Variable));
+        assert_eq!(parse_expanded(file).unwrap()[1].ambiguity, None);
+    }
+
+    #[test]
+    fn reports_the_cause_of_an_error() {
+        for (text, cause) in [
+            ("A=1\nLogging:Level=debug", "line 2: a name can't contain `:`"),
+            ("A='1\n2'\n[default]", "line 3: expected NAME=VALUE, without sections"),
+            ("A='1' 2", "line 1: unexpected text"),
+            (&"A=\n".repeat(VARIABLES_MAX + 1), "the file exceeds the limit of 100000 variables"),
+        ] {
+            let error = parse(text).err().unwrap();
+            assert!(error.starts_with(cause), "{error}");
         }
     }
 }

@@ -1,10 +1,11 @@
-//! The rules for the empty, masked, unchanged and detected secrets in an imported file.
+//! The rules for the empty, masked, referenced, unchanged and detected secrets in an imported file.
 //!
 //! The service applies them to imports from the console and the plan API. The CLI applies them
 //! itself, because it also imports into older servers, and in several transactions.
 
-use crate::credentials::{is_guessed_credential, visit_credentials};
-use crate::json::{MASK, Tree, same_text};
+use crate::credentials::{self, credential_paths, is_guessed_credential};
+use crate::json::{MASK, RawValue, same_text};
+use crate::variables::PREFIX;
 
 /// Returns whether `json` is an empty or whitespace-only string, which usually comes from an unset
 /// variable.
@@ -12,6 +13,23 @@ use crate::json::{MASK, Tree, same_text};
 pub fn is_blank(json: &str) -> bool {
     serde_json::from_str::<String>(json).is_ok_and(|text| text.trim().is_empty())
 }
+
+/// Returns whether the string `text` only works after another tool has resolved a reference in it. That
+/// includes a credential such as `postgres://app:hunter@${HOST}`.
+#[must_use]
+pub fn is_reference(key: &str, text: &str) -> bool {
+    !key.starts_with(PREFIX) && credentials::is_reference(text)
+}
+
+/// Like [`is_reference`], for any JSON value.
+#[must_use]
+pub fn is_reference_json(key: &str, json: &str) -> bool {
+    serde_json::from_str::<String>(json).is_ok_and(|text| is_reference(key, &text))
+}
+
+/// The warning for [`Decision::SkipReference`]. It follows the key.
+pub const SKIPPED_REFERENCE: &str = "was skipped, because a reference such as ${NAME} never replaces \
+    a secret; to change the secret, set it directly";
 
 /// The credentials in a value.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,12 +45,11 @@ pub enum Detected {
 /// Finds the credentials in an entry's value.
 #[must_use]
 pub fn detect(key: &str, json: &str) -> Detected {
-    let Some(mut tree) = Tree::parse(json) else { return Detected::Nothing };
-    let mut paths = Vec::new();
-    visit_credentials(&mut tree, key, &mut |path, _| paths.push(path.to_owned()));
+    let Ok(value) = RawValue::parse(json) else { return Detected::Nothing };
+    let paths = credential_paths(key, value);
     if paths.is_empty() {
         Detected::Nothing
-    } else if tree.as_str().is_some() {
+    } else if value.get().starts_with('"') {
         Detected::Secret
     } else {
         Detected::Unsupported(paths)
@@ -85,6 +102,8 @@ pub enum Decision {
     Unchanged,
     /// The value is a mask, so the secret stays as it is.
     KeepSecret,
+    /// The value is a reference, which must not take the place of a secret.
+    SkipReference,
     /// The value is written in plaintext.
     WritePlaintext,
     /// The value is encrypted and written, unless the service finds that it is the stored secret.
@@ -98,9 +117,10 @@ pub enum Decision {
     RejectEmpty,
 }
 
-/// Decides what an import does with the value `json`, which must be compact.
+/// Decides what an import does with the value `json` of the entry `key`. It must be compact.
 #[must_use]
 pub fn decide(
+    key: &str,
     json: &str,
     current: Current<'_>,
     encryption: Encryption,
@@ -114,6 +134,9 @@ pub fn decide(
         };
     }
     let replaces_secret = matches!(current, Current::Secret | Current::DeletedSecret);
+    if replaces_secret && is_reference_json(key, json) {
+        return Decision::SkipReference;
+    }
     if !replaces_secret && encryption == Encryption::Inherited {
         return match current {
             Current::Plaintext(stored) if same_text(stored, json) => Decision::Unchanged,

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::HashMap;
 use std::fmt;
 
-use crate::credentials::{mask_credentials, mask_embedded_keys};
+use crate::credentials::mask_credentials;
 use crate::json::{RawValue, Tree};
 
 pub use excerpt::Excerpt;
@@ -66,11 +66,10 @@ impl Summary {
     pub fn list(key: &str, values: [Option<&str>; 2], limit: usize) -> Option<Vec<Self>> {
         let [old, new] = values.map(|json| json.map(serde_json::from_str::<&RawValue>).transpose());
         let masked = mask_credentials(key, [old.ok()?, new.ok()?]);
-        let mut seen_keys = HashMap::new();
         let mut trees = [None, None];
         for (tree, value) in trees.iter_mut().zip(masked) {
             let Some(value) = value else { continue };
-            mask_embedded_keys(tree.insert(Tree::of(&value)?), &mut seen_keys);
+            *tree = Some(Tree::of(&value)?);
         }
         let mut found = match trees {
             // One extra difference shows whether there are more.

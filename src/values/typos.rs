@@ -1,5 +1,7 @@
 //! Hints for misspelled names, and for common file mistakes that parsers report poorly.
 
+use crate::json::RawValue;
+
 /// Returns the candidate that `name` is probably a misspelling of, ignoring case and separators.
 pub fn closest_name<'c>(name: &str, candidates: &[&'c str]) -> Option<&'c str> {
     let letters = |name: &str| -> String {
@@ -29,33 +31,53 @@ pub fn json_problem(text: &str, error: &serde_json::Error) -> String {
     detailed.map_or_else(|| format!("{error}{cause}"), |error| error.to_string())
 }
 
-/// Looks for a common cause of syntax errors (a Markdown fence, a comment, a trailing comma, or
-/// characters pasted from a word processor) and returns a hint with the line number.
+/// Looks for a common cause of syntax errors (a Markdown fence, a comment, a trailing comma, JSON Lines,
+/// or characters pasted from a word processor) and returns a hint with the line number.
 pub fn likely_cause(text: &str, is_json: bool) -> Option<String> {
-    let is_comment =
-        |line: &str| line.starts_with("//") || line.starts_with("/*") || line.starts_with('#');
-    let lines: Vec<&str> = text.lines().collect();
-    let closes_after = |index: usize| {
-        let next = lines.iter().skip(index + 1).find(|line| !line.trim().is_empty());
-        next.is_some_and(|line| line.trim_start().starts_with(['}', ']']))
-    };
-    lines.iter().enumerate().find_map(|(index, line)| {
+    let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()).peekable();
+    let mut is_first = true;
+    while let Some((number, line)) = lines.next() {
         let content = line.trim();
+        let next = lines.peek().map_or("", |(_, next)| next.trim_start());
         let cause = if content.starts_with("```") {
             "is a Markdown fence; remove it"
-        } else if is_json && is_comment(content) {
-            "is a comment, which JSON does not allow; remove it"
-        } else if is_json && content.ends_with(',') && closes_after(index) {
+        } else if is_json && has_comment(content) {
+            "has a comment, which JSON does not allow; remove it"
+        } else if is_json && content.ends_with(',') && next.starts_with(['}', ']']) {
             "ends with a trailing comma; remove it"
+        } else if is_json
+            && is_first
+            && next.starts_with(['{', '['])
+            && RawValue::parse(line).is_ok()
+        {
+            "is followed by another value, but JSON Lines is not supported; combine the values into one"
         } else if line.contains('\u{a0}') {
             "has a no-break space; replace it with a regular space"
         } else if line.contains(['\u{201c}', '\u{201d}']) {
             "has curly quotes; replace them with straight quotes"
         } else {
-            return None;
+            is_first = false;
+            continue;
         };
-        Some(format!("line {} {cause}", index + 1))
-    })
+        return Some(format!("line {number} {cause}"));
+    }
+    None
+}
+
+/// Returns true if a line of JSON has a comment outside its strings.
+fn has_comment(line: &str) -> bool {
+    let mut is_in_string = false;
+    let mut chars = line.chars();
+    while let Some(char) = chars.next() {
+        match char {
+            '"' => is_in_string = !is_in_string,
+            '\\' => _ = chars.next(),
+            '#' if !is_in_string => return true,
+            '/' if !is_in_string && chars.as_str().starts_with(['/', '*']) => return true,
+            _ => {}
+        }
+    }
+    false
 }
 
 #[cfg(test)]
@@ -66,7 +88,9 @@ mod tests {
     fn reports_line_and_cause() {
         for (text, cause) in [
             ("```json\n{}\n```", "line 1 is a Markdown fence"),
-            ("{\n  // the model\n}", "line 2 is a comment"),
+            ("{\n  // the model\n}", "line 2 has a comment"),
+            ("{\"url\": \"\\\"http://a#b\",\n\"b\": 1, // why\n\"c\": 2}", "line 2 has a comment"),
+            ("{\"a\": 1}\n{\"a\": 2}\n", "line 1 is followed by another value, but JSON Lines"),
             ("{\n  \"a\": [1],\n\n}", "line 2 ends with a trailing comma"),
             ("{\"a\":\u{a0}1}", "line 1 has a no-break space"),
             ("{\u{201c}a\u{201d}: 1}", "line 1 has curly quotes"),

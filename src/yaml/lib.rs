@@ -1,8 +1,11 @@
-//! Size limits for YAML input.
+//! Size limits and supported tags for YAML input.
 //!
 //! Aliases let a small file describe a huge value, and deserializing takes a few hundred bytes per
 //! node. [`check`] therefore reads the parser's events first and adds up their sizes. It stores only
 //! the size of each anchor, so it never expands an alias. Call it before deserializing any YAML.
+//!
+//! The deserializer ignores unknown tags, so it would read `!ENV API_KEY` as the string `API_KEY`.
+//! [`check`] rejects them.
 
 #[cfg(test)]
 mod tests;
@@ -10,21 +13,34 @@ mod tests;
 use std::collections::HashMap;
 
 use serde_saphyr::Options;
-use serde_saphyr::granit_parser::{self, ErrorKind, Event, Parser, ScalarStyle};
+use serde_saphyr::granit_parser::{self, ErrorKind, Event, Parser, ScalarStyle, Tag};
 
 /// The maximum nesting depth. It fits the deepest stored value inside an export or a transaction.
 const DEPTH_MAX: usize = 80;
+/// The maximum number of nodes that a file contains itself.
+pub const NODES_MAX: usize = 2_000_000;
 /// The maximum number of nodes that all aliases expand to. The parser keeps a copy of each anchored
 /// node, so anchors have the same limits.
 const COPIED_NODES_MAX: usize = 1_000_000;
 /// The maximum size of the text in those nodes.
 const COPIED_BYTES_MAX: usize = 64 << 20;
 
-/// A limit that a file exceeds. Messages never include a value, since it may be a secret.
+/// The application tags that an error can quote. Any other might be a password that starts with `!`.
+const COMMON_TAGS: &str = "env env_var file getatt include ref reference secret sub vault";
+
+/// The reason why a file is rejected. Messages never include a value, since it may be a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Limit {
+pub enum Problem {
     #[error("nesting exceeds the limit of {DEPTH_MAX} levels")]
     Depth,
+    #[error("YAML is limited to {NODES_MAX} keys and values; split the file, or use JSON")]
+    Length,
+    /// A tag outside YAML's core schema, with its name if that is safe to show.
+    #[error(
+        "unsupported YAML tag{}; write the value itself, and quote it if it starts with `!`",
+        .0.as_ref().map(|name| format!(" {name}")).unwrap_or_default()
+    )]
+    Tag(Option<String>),
     #[error("YAML {0} expand to more than the limit of {COPIED_NODES_MAX} values; use fewer {0}")]
     Nodes(&'static str),
     #[error("YAML {kind} expand to more than the limit of {} MiB; use fewer {kind}", COPIED_BYTES_MAX >> 20)]
@@ -35,10 +51,10 @@ pub enum Limit {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {limit}")]
-pub struct LimitError {
+#[error("line {line}: {problem}")]
+pub struct Rejection {
     pub line: usize,
-    pub limit: Limit,
+    pub problem: Problem,
 }
 
 /// A size limit for the individual values in a file.
@@ -50,22 +66,26 @@ pub struct ValueLimit<'a> {
     pub depth: &'a dyn Fn(&str) -> usize,
 }
 
-/// Checks `text` against the limits, and returns the options to deserialize it with. Syntax errors
+/// Checks `text` against the limits and the supported tags, and returns the options to deserialize it with. Syntax errors
 /// are left for the deserializer to report.
-pub fn check(text: &str, value_limit: Option<ValueLimit<'_>>) -> Result<Options, LimitError> {
+pub fn check(text: &str, value_limit: Option<ValueLimit<'_>>) -> Result<Options, Rejection> {
     let text = text.trim_start_matches('\u{feff}');
     let mut counter = Counter { value_limit, ..Counter::default() };
     let options = granit_parser::options! { emit_comments: false };
     for result in Parser::new_from_str_with_options(text, options) {
         match result {
             Ok((event, span)) => {
+                if let Some(tag) = event.tag() {
+                    let line = span.tag_start().unwrap_or(span.start).line();
+                    check_tag(tag).map_err(|problem| Rejection { line, problem })?;
+                }
                 counter
                     .add(&event)
-                    .map_err(|limit| LimitError { line: span.start.line(), limit })?;
+                    .map_err(|problem| Rejection { line: span.start.line(), problem })?;
             }
             // The scanner reads ahead, so it can reach its own, higher limit first.
             Err(error) if matches!(error.kind(), ErrorKind::RecursionLimitExceeded) => {
-                return Err(LimitError { line: error.marker().line(), limit: Limit::Depth });
+                return Err(Rejection { line: error.marker().line(), problem: Problem::Depth });
             }
             Err(_) => break,
         }
@@ -77,6 +97,18 @@ pub fn check(text: &str, value_limit: Option<ValueLimit<'_>>) -> Result<Options,
         budget: None,
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: 2 * COPIED_NODES_MAX },
     })
+}
+
+fn check_tag(tag: &Tag) -> Result<(), Problem> {
+    let standard_name = tag.suffix_in_namespace("tag:yaml.org,2002:");
+    // yq writes merge keys as `!!merge <<`.
+    if tag.is_yaml_core_schema() || standard_name.as_deref() == Some("merge") {
+        return Ok(());
+    }
+    let is_common = COMMON_TAGS.split(' ').any(|name| name.eq_ignore_ascii_case(tag.suffix()));
+    let is_standard =
+        matches!(standard_name.as_deref(), Some("binary" | "omap" | "pairs" | "set" | "timestamp"));
+    Err(Problem::Tag((is_common || is_standard).then(|| tag.original())))
 }
 
 /// The size of a node with its aliases expanded.
@@ -91,14 +123,14 @@ struct Size {
 }
 
 impl Size {
-    fn add_copy(&mut self, copy: Self, kind: &'static str) -> Result<(), Limit> {
+    fn add_copy(&mut self, copy: Self, kind: &'static str) -> Result<(), Problem> {
         self.nodes += copy.nodes;
         self.text_bytes += copy.text_bytes;
         if self.nodes > COPIED_NODES_MAX {
-            return Err(Limit::Nodes(kind));
+            return Err(Problem::Nodes(kind));
         }
         if self.text_bytes > COPIED_BYTES_MAX {
-            return Err(Limit::Bytes { kind });
+            return Err(Problem::Bytes { kind });
         }
         Ok(())
     }
@@ -119,6 +151,7 @@ struct Collection {
 struct Counter<'a> {
     value_limit: Option<ValueLimit<'a>>,
     open: Vec<Collection>,
+    nodes: usize,
     top_level_key: String,
     anchors: HashMap<usize, Size>,
     anchored: Size,
@@ -126,7 +159,7 @@ struct Counter<'a> {
 }
 
 impl Counter<'_> {
-    fn add(&mut self, event: &Event<'_>) -> Result<(), Limit> {
+    fn add(&mut self, event: &Event<'_>) -> Result<(), Problem> {
         let tag_bytes = event.tag().map_or(0, |tag| tag.handle().len() + tag.suffix().len());
         match event {
             Event::SequenceStart(..) | Event::MappingStart(..) => {
@@ -144,7 +177,7 @@ impl Counter<'_> {
                     expects_key: is_mapping,
                     is_merging: false,
                 });
-                if self.open.len() > DEPTH_MAX { Err(Limit::Depth) } else { Ok(()) }
+                if self.open.len() > DEPTH_MAX { Err(Problem::Depth) } else { Ok(()) }
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 self.open.pop().map_or(Ok(()), |closed| self.complete(closed.size, closed.anchor))
@@ -181,9 +214,13 @@ impl Counter<'_> {
     }
 
     /// Adds a complete node to its parent.
-    fn complete(&mut self, size: Size, anchor: Option<usize>) -> Result<(), Limit> {
+    fn complete(&mut self, size: Size, anchor: Option<usize>) -> Result<(), Problem> {
+        self.nodes += 1;
+        if self.nodes > NODES_MAX {
+            return Err(Problem::Length);
+        }
         if self.open.len() + size.depth > DEPTH_MAX {
-            return Err(Limit::Depth);
+            return Err(Problem::Depth);
         }
         if let Some(anchor) = anchor {
             self.anchored.add_copy(size, "anchors")?;
@@ -202,7 +239,7 @@ impl Counter<'_> {
     }
 
     /// Checks the part of the current value that has been read so far, ending with `last`.
-    fn check_value(&self, last: Size) -> Result<(), Limit> {
+    fn check_value(&self, last: Size) -> Result<(), Problem> {
         let Some(limit) = self.value_limit else { return Ok(()) };
         let Some(parts) = self.open.get((limit.depth)(&self.top_level_key)..) else {
             return Ok(());
@@ -210,7 +247,7 @@ impl Counter<'_> {
         let bytes = last.json_bytes + parts.iter().map(|part| part.size.json_bytes).sum::<usize>();
         if bytes > limit.bytes + 1 && !self.open.iter().any(|parent| parent.is_merging) {
             let has_aliases = last.has_aliases || parts.iter().any(|part| part.size.has_aliases);
-            return Err(Limit::Value { key: self.top_level_key.clone(), has_aliases });
+            return Err(Problem::Value { key: self.top_level_key.clone(), has_aliases });
         }
         Ok(())
     }

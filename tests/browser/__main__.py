@@ -15,6 +15,7 @@ from . import (
     author_guide,
     authoring,
     canary,
+    imports,
     on_call,
     proxy,
     sign_in,
@@ -58,6 +59,7 @@ def main(chromium_path: str, firefox_path: str, glewlwyd_path: str, directory: s
             stories.handles_incident(user)
             on_call.rolls_back_rejected_entry(user)
             on_call.reverts_import(user)
+            imports.rejects_legacy_encoding(user)
             snippets.run_all(user)
             stories.edits_and_rolls_back(user)
             stories.restores_draft_after_reload(user)

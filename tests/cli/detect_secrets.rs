@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write as _;
 
 use rustix::pty::{self, OpenptFlags};
+use serde_json::json;
 
 use super::harness::Cli;
 
@@ -135,4 +136,64 @@ fn unchanged_value_with_an_ambiguous_name_only_gets_a_warning() {
     for (key, value) in expected {
         assert_eq!(values[key], value);
     }
+}
+
+#[test]
+fn a_reference_never_replaces_a_secret() {
+    let cli = Cli::start();
+    cli.ok("set n api_key live --string --secret");
+    for (name, contents, location) in [
+        ("a.json", r#"{"api_key": "${OPENAI_API_KEY}"}"#, "api_key was skipped"),
+        ("a.yaml", "# Keys\napi_key: ${OPENAI_API_KEY}", "line 2: references"),
+        ("a.toml", "# Keys\napi_key = '${OPENAI_API_KEY}'", "line 2: references"),
+        ("a.env", "# Keys\napi_key=${OPENAI_API_KEY}", "line 2: variables"),
+    ] {
+        cli.write(name, contents);
+        for options in ["", "--detect-secrets", "--secret --replace --yes", "-e prod", "--dry-run"]
+        {
+            cli.ok(&format!("import n {name} {options}"))
+                .says("api_key was skipped")
+                .says(location);
+        }
+    }
+    cli.write("a.yaml", "api_key: !ENV OPENAI_API_KEY");
+    for options in ["", "--format litellm"] {
+        cli.fails(&format!("import n a.yaml {options}"), 2, "line 1: unsupported YAML tag !ENV");
+    }
+    assert_eq!(cli.revision(), 1);
+}
+
+#[test]
+fn text_and_references_stay_readable() {
+    let cli = Cli::start();
+    let chat = |cache_key: &str| {
+        let messages = json!([{"role": "user", "content": "Hi"}]);
+        json!({"messages": messages, "params": {"prompt_cache_key": cache_key}})
+    };
+    let file = json!({
+        "prompt/sql": "Write a URL such as postgres://user:password@host/db",
+        "prompt/chat": chat("support-assistant-v2"),
+        "forgot_password": "Click Reset to choose a new password.",
+        "api_key": "${OPENAI_API_KEY}",
+        "client": {"api_key": "${OPENAI_API_KEY}"},
+    });
+    let import = cli.pipe("import n - --detect-secrets", &file.to_string()).ok();
+    import.says("the text of \"prompt/sql\" mentions").omits("secrets in the file");
+    assert_eq!(cli.json("resolve n")["values"], file);
+
+    let changed = json!({"prompt/chat": chat("support-assistant-v3")});
+    cli.pipe("import n - --dry-run", &changed.to_string()).ok().prints("support-assistant-");
+}
+
+#[test]
+fn a_bearer_token_is_a_credential() {
+    let cli = Cli::start();
+    let token = "Bearer sk-helicone-0123456789abcdefgh";
+    let parameters = format!("{{model: gpt-4o, extra_headers: {{Helicone-Auth: {token}}}}}");
+    cli.write("a.yaml", format!("model_list: [{{model_name: a, litellm_params: {parameters}}}]"));
+    cli.ok("import plain a.yaml --format litellm");
+    cli.ok("check plain").says("appears to contain a plaintext credential");
+    cli.ok("import n a.yaml --format litellm --detect-secrets");
+    cli.ok("resolve n --output json").omits("sk-helicone");
+    cli.ok("get n MODEL_A_EXTRA_HEADERS_HELICONE_AUTH --reveal --string").prints_only(token);
 }

@@ -4,6 +4,8 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
+use serde_json::json;
+
 use super::harness::{Cli, Run, run};
 
 fn import(cli: &Cli, name: impl AsRef<OsStr>, content: &str) -> Run {
@@ -175,4 +177,67 @@ fn dry_runs_mask_plaintext_credentials() {
         import("--dry-run", &file.replace("SECRET", "SECRET2")).prints("******** (changed)");
     }
     cli.pipe("import n - --replace --dry-run", "{}").ok().prints("5 deleted").omits("SECRET");
+}
+
+#[test]
+fn set_and_rollout_start_read_values_alike() {
+    let cli = Cli::start();
+    let prompt = "# Role\nYou help customers of {{shop}}.\n\
+                  Send refunds to channel #billing and never promise one.\n";
+    cli.write("support.md", prompt);
+    cli.write("support", prompt);
+    cli.write("model.toml", "stream = false\n");
+    cli.write("model.yaml", "content: !include system.md\n");
+    cli.write("model.properties", "stream=false\n");
+    cli.ok("set n k 0");
+    for (arguments, stdin, expected) in [
+        ("- --string", prompt, Ok(json!(prompt))),
+        ("support.md", "", Ok(json!(prompt))),
+        ("model.toml", "", Ok(json!({"stream": false}))),
+        ("- --format toml", "stream = true", Ok(json!({"stream": true}))),
+        ("-", prompt, Err("add --string")),
+        ("-", "Role: Send refunds to #billing.", Err("add --string")),
+        ("-", "- Be brief.\n- Be kind.", Err("add --string")),
+        ("-", "stream = false", Err("stdin is not valid JSON")),
+        ("support", "", Err("--format text")),
+        ("model.yaml", "", Err("line 1: unsupported YAML tag !include")),
+        ("model.properties", "", Err("Java properties files are not supported")),
+    ] {
+        let start = cli.pipe(&format!("rollout start n k {arguments}"), stdin);
+        let set = cli.pipe(&format!("set n other {arguments}"), stdin);
+        match expected {
+            Ok(value) => {
+                start.ok();
+                set.ok();
+                assert_eq!(cli.json("rollout abort n k")["value"], value, "{arguments}");
+                assert_eq!(cli.json("get n other")["value"], value, "{arguments}");
+            }
+            Err(message) => {
+                start.exits(2, message);
+                set.exits(2, message);
+            }
+        }
+    }
+}
+
+#[test]
+fn rejects_a_huge_file_by_its_size() {
+    let cli = Cli::offline(1);
+    let file = std::fs::File::create(cli.dir().join("huge.json")).unwrap();
+    file.set_len(2 << 30).unwrap();
+    // Reading the file up to the limit would exceed this cap on the heap.
+    let script = "ulimit -d 200000 && exec \"$0\" import n huge.json";
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", script]).arg(cli.command("").get_program()).current_dir(cli.dir());
+    let output = command.env("TOKIO_WORKER_THREADS", "1").output().unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.contains("huge.json: file is larger than 268435456 bytes"), "{stderr}");
+    assert_eq!(output.status.code(), Some(2));
+}
+
+#[test]
+fn rejects_a_file_in_a_legacy_encoding() {
+    let cli = Cli::offline(1);
+    cli.write(".env", b"A=1\nDB_PASSWORD=caf\xe9\n");
+    cli.fails("import n .env", 2, "line 2 is not UTF-8");
 }

@@ -35,6 +35,11 @@ const CASES: &str = r#"
     base salt                  | A_SALT  | "checkout-v2"    | editor | secret
                                | A_SALT  | "checkout-v2"    | editor | secret
                                | K       | {"api_key":"x"}  | admin  | rejected: encrypt
+    production secret          | API_KEY | "${API_KEY}"     | admin  | skipped
+    base secret                | K       | "{{env.K}}"      | editor | skipped
+    production secret, deleted | K       | "os.environ/K"   | admin  | skipped
+                               | API_KEY | "${API_KEY}"     | admin  | plaintext
+                               | K       | {"secret":"$K"}  | admin  | plaintext
     production secret          | K       | 1                | admin  | rejected: string
 "#;
 
@@ -176,8 +181,61 @@ fn cli_and_console_expand_variables_on_request() {
     cli.pipe("import n - --expand", "{}").exits(2, "requires a .env file");
 }
 
+#[test]
+fn an_ambiguous_dotenv_line_never_becomes_a_secret() {
+    let cli = &Cli::secured();
+    cli.ok("set n LOGIN live --string --secret");
+    let import = Import { cli, namespace: "n".into(), key: "", json: "", role: "admin" };
+    for (text, value) in [
+        (r"pa\$USER", "pa$USER"),
+        ("`it's \"x\" #1`", "it's \"x\" #1"),
+        ("pa$$word", "pa$$word"),
+        ("pa#word", "pa#word"),
+    ] {
+        // The first name is detected, and the second inherits a secret.
+        for (name, is_secret) in [("DB_PASSWORD", true), ("LOGIN", true), ("NOTE", false)] {
+            let file = format!("USER=app\n{name}={text}\n");
+            let run = cli.pipe("import n - --expand --detect-secrets -e staging", &file);
+            run.exits(if is_secret { 2 } else { 0 }, "line 2: ").omits(value);
+            let form = format!(
+                "do=save&expand=1&document={}",
+                utf8_percent_encode(&file, NON_ALPHANUMERIC)
+            );
+            let reply =
+                import.request(TOKEN, "POST", "/console/import/n?env=production", Some(&form));
+            if is_secret {
+                assert_contains(&reply.body, "line 2: the secret");
+            }
+            for environment in ["staging", "production"] {
+                let get = format!("get n {name} -e {environment}");
+                if is_secret {
+                    cli.fails(&get, 1, "NOT_FOUND");
+                } else {
+                    assert_eq!(cli.json(&get)["value"], value);
+                }
+            }
+        }
+    }
+}
+
 /// The file name, `--format`, the contents, and a warning or an error that both interfaces report.
-const FILES: [(&str, &str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str, &str); 15] = [
+    (
+        "a.toml",
+        "",
+        "a = false\r\nb = '''x\r\ny'''\r\n[c]\r\nd = 2026-05-27",
+        "line 5: dates and times",
+    ),
+    ("a", "", "stream = false", "TOML and .env would read this file differently"),
+    ("a.properties", "", "system=Ask in #help first", "Java properties files are not supported"),
+    ("a.yaml", "", "a: 1\nmodel: !ENV [MODEL, gpt-4o]", "line 2: unsupported YAML tag !ENV"),
+    ("a.env", "", "A=1\nB=$A\nC=a#b", "line 2: variables are not expanded"),
+    (
+        "a.json",
+        "",
+        r#"{"prompt/a": "Try postgres://user:password@host/db"}"#,
+        "mentions a key or a URL",
+    ),
     (
         "a.json",
         "",

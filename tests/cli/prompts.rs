@@ -27,7 +27,8 @@ fn text_file_is_stored_as_written() {
     cli.ok("set n name a.md --string").says("storing the literal string");
     assert_eq!(cli.value("name"), "\"a.md\"");
     cli.write("plain.txt", "One\nTwo\n");
-    cli.ok("rollout start n name plain.txt").says("as YAML").says("--format text");
+    cli.ok("rollout start n name plain.txt");
+    assert_eq!(cli.json("rollout get n name")["value"], "One\nTwo\n");
 }
 
 #[test]

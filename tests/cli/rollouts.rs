@@ -67,8 +67,9 @@ fn start_takes_value_file_or_stdin() {
         ("- --string", "a: b\n", json!("a: b\n"), ""),
         ("new.yaml --string", "", json!("new.yaml"), "literal string"),
         ("new.yaml", "", json!({"a": 1.1}), ""),
-        ("7", "", json!(8), "from the file 7"),
-        ("-", "a: b", json!({"a": "b"}), ""),
+        ("7", "", json!(7), ""),
+        ("7 --format json", "", json!(8), ""),
+        ("-", r#"{"a": "b"}"#, json!({"a": "b"}), ""),
         ("/dev/stdin", "[2]", json!([2]), ""),
         ("- --format yaml", "{a: c}", json!({"a": "c"}), ""),
     ] {

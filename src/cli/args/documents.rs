@@ -61,7 +61,7 @@ pub(crate) struct Import {
     /// Namespace to import into.
     #[arg(value_name = "NS")]
     first: PathBuf,
-    /// JSON, YAML or .env file, or `-` for stdin.
+    /// JSON, YAML, TOML or .env file, or `-` for stdin.
     #[arg(value_name = "FILE", required_unless_present = "namespace")]
     second: Option<PathBuf>,
     /// Alternative to the NS argument.
@@ -141,6 +141,7 @@ impl Import {
 pub(crate) enum FileFormat {
     Json,
     Yaml,
+    Toml,
     /// NAME=VALUE lines. Values are imported as strings.
     Dotenv,
     /// LiteLLM config.yaml. Each section becomes an entry, and each model becomes model/NAME.

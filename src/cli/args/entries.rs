@@ -76,14 +76,14 @@ pub(crate) struct Get {
 pub(crate) struct Set {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// JSON value, a .json, .yaml or .yml file that contains the value, a .md or .txt file to store
+    /// JSON value, a .json, .yaml or .toml file that contains the value, a .md or .txt file to store
     /// as a string, or `-` for stdin.
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     pub(crate) value: String,
     /// Treat VALUE as a plain string instead of JSON. Never reads a file.
     #[arg(long)]
     pub(crate) string: bool,
-    /// Format of the file or stdin [default: from the file name, or json for stdin].
+    /// Format of the file or stdin [default: from the file name, or json].
     #[arg(long, value_enum, conflicts_with = "string")]
     pub(crate) format: Option<FileFormat>,
     /// Store a string as an encrypted secret. Use `--secret=false` to store it in plaintext

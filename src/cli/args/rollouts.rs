@@ -164,14 +164,14 @@ pub(crate) struct StartRollout {
 
 #[derive(Debug, Args)]
 pub(crate) struct Candidate {
-    /// New value as JSON, a JSON or YAML file that contains it, a .md file or text prompt, or `-` for stdin. If a file with
-    /// this name exists, the file is read.
+    /// JSON value, a .json, .yaml or .toml file that contains the value, a .md or .txt file to store
+    /// as a string, or `-` for stdin.
     #[arg(value_name = "VALUE|FILE", allow_negative_numbers = true)]
     pub(crate) value: OsString,
     /// Treat VALUE, or the text on stdin, as a plain string.
     #[arg(long, conflicts_with = "format")]
     pub(crate) string: bool,
-    /// File format [default: detected from the file name or content].
+    /// Format of the file or stdin [default: from the file name, or json].
     #[arg(long, value_enum)]
     pub(crate) format: Option<FileFormat>,
 }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_client::{Client, Environment, v1};
-use llm_config_values::credentials::has_credential;
+use llm_config_values::credentials::{has_credential, mentions_credential};
 use llm_config_values::rollout::{Rollout, is_rollout};
 use llm_config_values::template::Syntax;
 use serde::Serialize;
@@ -73,7 +73,7 @@ impl Warnings {
     fn inspect(&mut self, namespace: &str, key: &str, json: &[u8]) {
         let Ok(json) = str::from_utf8(json) else { return };
         let address = || (namespace.to_owned(), key.to_owned());
-        if has_credential(key, json) {
+        if has_credential(key, json) || mentions_credential(key, json) {
             self.credentials.insert(address());
         }
         if let Some(message) = prompt_problem(key, json) {

@@ -28,11 +28,13 @@ pub(crate) async fn run(session: &Session, command: Schemas) -> anyhow::Result<(
 
 async fn put(session: &Session, args: PutSchema) -> anyhow::Result<()> {
     let schema = match (&args.file, args.kind) {
-        (Some(file), _) => {
-            document::read(file, args.format, Layout::Value, FILE_BYTES_MAX, |json| {
-                Ok(serde_json::from_str::<&RawValue>(json)?.get().to_owned())
-            })?
-        }
+        (Some(file), _) => document::read(
+            file,
+            args.format.map(Into::into),
+            Layout::Value,
+            FILE_BYTES_MAX,
+            |json| Ok(serde_json::from_str::<&RawValue>(json)?.get().to_owned()),
+        )?,
         (None, Some(Kind::Model)) => schemas::MODEL.to_owned(),
         (None, Some(Kind::Router)) => schemas::ROUTER.to_owned(),
         (None, Some(Kind::Prompt)) => schemas::PROMPT.to_owned(),

@@ -48,7 +48,14 @@ struct Write<'a> {
 }
 
 pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
-    let json = value::read(&args)?;
+    let argument = value::Argument {
+        value: args.value.as_ref(),
+        key: &args.target.key,
+        format: args.format,
+        is_string: args.string,
+        is_secret: args.secret == Some(true),
+    };
+    let json = argument.read()?;
     let address = (args.target.namespace, args.target.key, session.global.environment());
     if !args.allow_empty {
         secrets::reject_empty(&session.client, &address, &json, args.secret).await?;

@@ -46,11 +46,13 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
     let environment = &session.global.environment();
     let defaults = Defaults { environment, comment: &args.comment.text };
     let mut request = match &args.file {
-        Some(file) => {
-            document::read(file, args.format, Layout::Transaction, FILE_BYTES_MAX, |json| {
-                read(json, defaults)
-            })?
-        }
+        Some(file) => document::read(
+            file,
+            args.format.map(Into::into),
+            Layout::Transaction,
+            FILE_BYTES_MAX,
+            |json| read(json, defaults),
+        )?,
         None => from_options(&args, defaults)?,
     };
     request.idempotency_key.clone_from(&args.idempotency_key);

@@ -1,90 +1,201 @@
-//! Parses values from the command line, with hints for common shell quoting mistakes.
+//! Reads the VALUE argument of `set` and `rollout start`: JSON, a string, a file or stdin.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
+use llm_config_formats::detect;
 use llm_config_values::import::is_blank;
+use llm_config_values::json::{RawValue, quoted};
+use llm_config_values::likely_cause;
 use llm_config_values::template::{has_front_matter, names, text_problem};
 use llm_config_values::variables::PREFIX;
-use llm_config_values::json::RawValue;
 
-use crate::args::{FileFormat, Set};
+use crate::args::FileFormat;
 use crate::error::Usage;
+use crate::formats::document::{self, Format};
+use crate::formats::input;
 use crate::formats::size::{self, Layout};
 use crate::formats::warnings::Warnings;
-use crate::formats::{document, input};
 use crate::output;
 
 /// Larger than the server's limit, to leave room for whitespace.
 const BYTES_MAX: u64 = 16 << 20;
+const CONVERT_FIRST: &str = "convert this file first (see docs/guides/prompt-files.md)";
 
-/// Other files need `--format`, because a YAML parser accepts most plain text but joins its lines.
-const DOCUMENT: [&str; 3] = ["json", "yaml", "yml"];
-pub(crate) const TEXT: [&str; 3] = ["md", "markdown", "txt"];
+/// A VALUE argument, and the options that say how to read it.
+pub(crate) struct Argument<'a> {
+    pub(crate) value: &'a OsStr,
+    /// The entry that gets the value.
+    pub(crate) key: &'a str,
+    pub(crate) format: Option<FileFormat>,
+    pub(crate) is_string: bool,
+    pub(crate) is_secret: bool,
+}
 
-/// Reads the VALUE argument and returns it as JSON.
-pub(crate) fn read(args: &Set) -> anyhow::Result<String> {
-    let path = Path::new(&args.value);
-    let is_text =
-        args.format.is_none() && !args.string && has_extension(path, &TEXT) && path.exists();
-    if is_text || args.format == Some(FileFormat::Text) {
-        let json = read_text(path, &args.target.key, is_text)?;
-        let mut text: String = serde_json::from_str(&json)?;
-        if args.secret == Some(true) {
-            text = secret_text(&text).to_owned();
+impl Argument<'_> {
+    /// Returns the value as JSON. Fails instead of guessing the format of a file.
+    pub(crate) fn read(&self) -> anyhow::Result<String> {
+        let json = if self.is_string {
+            self.string()?
+        } else if self.is_file() {
+            self.file()?
+        } else {
+            self.literal()?
+        };
+        size::check_json(&json, Layout::Value)?;
+        Ok(json)
+    }
+
+    fn path(&self) -> &Path {
+        Path::new(self.value)
+    }
+
+    fn is_stdin(&self) -> bool {
+        self.value == "-"
+    }
+
+    fn text(&self) -> Result<&str, Usage> {
+        self.value.to_str().ok_or_else(|| Usage("VALUE is not UTF-8".to_owned()))
+    }
+
+    fn is_file(&self) -> bool {
+        // `7` is a number, even if the directory has a file with that name.
+        let is_json = self.text().is_ok_and(|text| RawValue::parse(text).is_ok());
+        // This includes pipes, which a shell passes for `<(command)`.
+        let exists = self.path().metadata().is_ok_and(|metadata| !metadata.is_dir());
+        self.is_stdin() || self.format.is_some() || exists && !is_json
+    }
+
+    fn literal(&self) -> Result<String, Usage> {
+        let hint = if self.path().extension().is_some() {
+            "check the path, or add --string to store it as a string"
+        } else {
+            "add --string to store it as a string"
+        };
+        let json = json(self.text()?, hint);
+        let json = json.map_err(|reason| Usage(format!("VALUE is not a file and {reason}")))?;
+        Ok(json.get().to_owned())
+    }
+
+    fn string(&self) -> anyhow::Result<String> {
+        if self.is_stdin() {
+            let text = input::text(self.path(), BYTES_MAX)?;
+            return Ok(quoted(if self.is_secret { secret_text(&text) } else { &text }));
         }
-        if args.secret != Some(true) && args.target.key.starts_with(PREFIX) {
-            report_variables(&text);
-        }
-        return Ok(serde_json::to_string(&text)?);
-    }
-    if !args.string && [".prompt.yml", ".prompt.yaml"].iter().any(|end| args.value.ends_with(end)) {
-        say!("note: a GitHub prompt file must be converted first; see docs/guides/prompt-files.md");
-    }
-    if args.format.is_some() || (!args.string && has_extension(path, &DOCUMENT) && path.exists()) {
-        return read_document(path, args.format);
-    }
-    let mut text = args.value.clone();
-    if text == "-" {
-        text = input::text(path, BYTES_MAX)?;
-        ensure!(
-            args.string || !text.trim().is_empty(),
-            Usage("stdin is empty; check the file or command that provides the value".to_owned())
-        );
-        if args.string && args.secret == Some(true) {
-            text = secret_text(&text).to_owned();
-        }
-    }
-    let json = if args.string {
-        let is_file = args.value != "-" && path.is_file();
-        if let Some(file) =
-            file(&text).or(is_file.then_some(text.as_str())).filter(|_| args.secret != Some(true))
+        let text = self.text()?;
+        let file = if self.path().is_file() { Some(text) } else { curl_file(text) };
+        if let Some(file) = file
+            && !self.is_secret
         {
             say!(
                 "storing the literal string {text:?}; use `- < {file}` to store the file's contents"
             );
         }
-        serde_json::to_string(&text)?
-    } else {
-        let hint = match args.value.as_str() {
-            "-" => "add --string to store it as a string, or `--format yaml` to read YAML",
-            _ if has_extension(path, &["prompty", "prompt"]) => {
-                "convert this file first (see docs/guides/prompt-files.md)"
+        Ok(quoted(text))
+    }
+
+    fn file(&self) -> anyhow::Result<String> {
+        let name = self.value.to_string_lossy();
+        if name.ends_with(".prompt.yml") || name.ends_with(".prompt.yaml") {
+            say!(
+                "note: a GitHub prompt file must be converted first; see docs/guides/prompt-files.md"
+            );
+        }
+        let format = match self.format {
+            Some(format) => Some(format.into()),
+            // An imported `.txt` file can be in any format, but a value is usually its text.
+            None if self.has_extension("txt") => Some(Format::Text),
+            None => {
+                detect::by_name(self.path()).map_err(|error| Usage(format!("{name}: {error}")))?
             }
-            _ if path.is_file() => {
-                "add --format to read this file, or use `- --string < FILE` to store its text"
-            }
-            _ if has_extension(path, &DOCUMENT) || has_extension(path, &TEXT) => {
-                "check the path, or add --string to store it as a string"
-            }
-            _ => "add --string to store it as a string",
         };
-        let json = json(&text, hint);
-        json.map_err(|reason| Usage(format!("VALUE {reason}")))?.get().to_owned()
-    };
-    size::check_json(&json, Layout::Value)?;
-    Ok(json)
+        match format {
+            Some(Format::Text) => self.text_file(),
+            Some(format) => {
+                document::read(self.path(), Some(format), Layout::Value, BYTES_MAX, |json| {
+                    Ok(json.trim().to_owned())
+                })
+            }
+            None => self.json_file(),
+        }
+    }
+
+    fn has_extension(&self, extension: &str) -> bool {
+        self.path().extension().is_some_and(|own| own.eq_ignore_ascii_case(extension))
+    }
+
+    /// Reads stdin, or a file whose name has no format. Only JSON is certain: a YAML parser accepts
+    /// most prose, but joins its lines, drops the text after a `#`, and splits it at colons.
+    fn json_file(&self) -> anyhow::Result<String> {
+        let text = input::text(self.path(), BYTES_MAX)?;
+        let name = if self.is_stdin() { "stdin".into() } else { self.value.to_string_lossy() };
+        ensure!(
+            !text.trim().is_empty(),
+            Usage(format!("{name} is empty; check the file or command that provides the value"))
+        );
+        let error = match RawValue::parse(&text) {
+            Ok(json) => return Ok(json.get().to_owned()),
+            Err(error) => error,
+        };
+        let is_meant_as_json = text.trim_start().starts_with(['{', '[']);
+        let hint = match likely_cause(&text, true) {
+            Some(cause) if is_meant_as_json => cause,
+            _ if self.has_extension("prompty") || self.has_extension("prompt") => {
+                CONVERT_FIRST.to_owned()
+            }
+            _ if self.is_stdin() => {
+                "add --string to store it as a string, or `--format yaml` to read YAML".to_owned()
+            }
+            _ => {
+                "add `--format text` to store its text, or `--format yaml` to read YAML".to_owned()
+            }
+        };
+        bail!(Usage(format!("{name} is not valid JSON ({error}); {hint}")))
+    }
+
+    fn text_file(&self) -> anyhow::Result<String> {
+        let format = Some(Format::Text);
+        let text = document::read(self.path(), format, Layout::Value, BYTES_MAX, |json| {
+            let text: String = serde_json::from_str(json)?;
+            self.check_text(&text)?;
+            Ok(text)
+        })?;
+        if self.is_secret {
+            return Ok(quoted(secret_text(&text)));
+        }
+        if self.key.starts_with(PREFIX) {
+            report_variables(&text);
+        }
+        Ok(quoted(&text))
+    }
+
+    /// Fails if a prompt can't be rendered, or if only the file's name says that it is text.
+    fn check_text(&self, text: &str) -> anyhow::Result<()> {
+        let is_implied = self.format.is_none();
+        let is_prompt = self.key.starts_with(PREFIX);
+        let is_json = text.trim_start().starts_with(['{', '[']) && RawValue::parse(text).is_ok();
+        if is_implied && is_json {
+            bail!("the file contains JSON; pass `--format json` or `--format text`");
+        }
+        if is_implied && !is_prompt && self.has_extension("txt") && is_yaml_object(text) {
+            bail!("the file looks like YAML; pass `--format yaml` or `--format text`");
+        }
+        match text_problem(text) {
+            Some(problem) if is_prompt => bail!("{problem}"),
+            Some(problem) if is_implied && has_front_matter(text) => {
+                bail!("{problem}; to keep it, pass `--format text`")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_yaml_object(text: &str) -> bool {
+    let warnings = &mut Warnings::default();
+    let json = document::json(text, Some(Format::Yaml), Layout::Value, Path::new("-"), warnings);
+    json.is_ok_and(|json| json.starts_with('{'))
 }
 
 /// Strips the newline that `echo` and editors add to a one-line key or password. A secret with several
@@ -97,38 +208,6 @@ fn secret_text(text: &str) -> &str {
     line.strip_suffix('\r').unwrap_or(line)
 }
 
-pub(crate) fn has_extension(path: &Path, known: &[&str]) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    known.iter().any(|known| extension.eq_ignore_ascii_case(known))
-}
-
-/// Reads a text file for the entry `key`, and returns it as a JSON string. `is_guess` means that only
-/// the file's name says that it is text.
-pub(crate) fn read_text(path: &Path, key: &str, is_guess: bool) -> anyhow::Result<String> {
-    document::read(path, Some(FileFormat::Text), Layout::Value, BYTES_MAX, |json| {
-        let text: String = serde_json::from_str(json)?;
-        ensure!(
-            !(is_guess && text.trim_start().starts_with(['{', '[']) && input::json(&text).is_ok()),
-            "the file contains JSON; pass `--format json` or `--format text`"
-        );
-        let is_yaml = || {
-            let (format, warnings) = (Some(FileFormat::Yaml), &mut Warnings::default());
-            let json = document::json(&text, format, Layout::Value, path, warnings);
-            json.is_ok_and(|json| json.starts_with('{'))
-        };
-        ensure!(
-            !(is_guess && !key.starts_with(PREFIX) && has_extension(path, &["txt"]) && is_yaml()),
-            "the file looks like YAML; pass `--format yaml` or `--format text`"
-        );
-        let is_checked = key.starts_with(PREFIX) || is_guess && has_front_matter(&text);
-        match text_problem(&text).filter(|_| is_checked) {
-            Some(problem) if key.starts_with(PREFIX) => bail!("{problem}"),
-            Some(problem) => bail!("{problem}; to keep it, pass `--format text`"),
-            None => Ok(json.to_owned()),
-        }
-    })
-}
-
 /// Shows how a text prompt was understood, because a code sample can look like a variable.
 fn report_variables(text: &str) {
     let variables = BTreeSet::from_iter(names(text, |_| false).into_iter().map(|(_, name)| name));
@@ -139,17 +218,8 @@ fn report_variables(text: &str) {
         );
     }
     if text.contains("$ARGUMENTS") {
-        say!(
-            "warning: $ARGUMENTS is sent as is; convert this file first (see docs/guides/prompt-files.md)"
-        );
+        say!("warning: $ARGUMENTS is sent as is; {CONVERT_FIRST}");
     }
-}
-
-/// Reads a file that contains one value, and returns the value as JSON.
-pub(crate) fn read_document(path: &Path, format: Option<FileFormat>) -> anyhow::Result<String> {
-    document::read(path, format, Layout::Value, BYTES_MAX, |json| {
-        Ok(serde_json::from_str::<&RawValue>(json)?.get().to_owned())
-    })
 }
 
 /// Warns about a blank string from stdin, which usually comes from an empty file or a failed
@@ -160,10 +230,10 @@ pub(crate) fn warn_if_blank(json: &str) {
     }
 }
 
-/// Parses `text` as JSON. On failure, the error includes a hint on how to fix the input.
+/// Parses an argument as JSON. On failure, the error includes a hint on how to fix the input.
 pub(crate) fn json<'t>(text: &'t str, string_hint: &str) -> Result<&'t RawValue, String> {
-    serde_json::from_str(text).map_err(|error| {
-        let hint = match file(text) {
+    RawValue::parse(text).map_err(|error| {
+        let hint = match curl_file(text) {
             Some(file) => format!("use `- < {file}` to read the file"),
             None if !text.starts_with(['{', '[', '\'']) => string_hint.to_owned(),
             None if text.contains('"') => "use `- < FILE` to read the value from a file".to_owned(),
@@ -176,7 +246,7 @@ pub(crate) fn json<'t>(text: &'t str, string_hint: &str) -> Result<&'t RawValue,
 }
 
 /// Returns the path if `text` is a curl-style reference to an existing file, such as `@prompt.txt`.
-fn file(text: &str) -> Option<&str> {
+fn curl_file(text: &str) -> Option<&str> {
     text.strip_prefix('@').filter(|file| Path::new(file).is_file())
 }
 

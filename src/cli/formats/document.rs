@@ -17,6 +17,7 @@ impl From<FileFormat> for Format {
         match format {
             FileFormat::Json => Self::Json,
             FileFormat::Yaml => Self::Yaml,
+            FileFormat::Toml => Self::Toml,
             FileFormat::Dotenv => Self::Dotenv,
             FileFormat::Litellm => Self::Litellm,
             FileFormat::Langfuse => Self::Langfuse,
@@ -29,7 +30,7 @@ impl From<FileFormat> for Format {
 /// are printed to stderr.
 pub(crate) fn read<T>(
     file: &Path,
-    format: Option<FileFormat>,
+    format: Option<Format>,
     layout: Layout,
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
@@ -43,7 +44,7 @@ pub(crate) fn read<T>(
 /// Like [`read`], but leaves the warnings to the caller.
 pub(crate) fn read_with_warnings<T>(
     file: &Path,
-    format: Option<FileFormat>,
+    format: Option<Format>,
     options: FormatOptions<'_>,
     layout: Layout,
     limit: u64,
@@ -52,7 +53,6 @@ pub(crate) fn read_with_warnings<T>(
     let text = input::text(file, limit)?;
     let path = file.display();
     let mut warnings = Warnings::default();
-    let format = format.map(Format::from);
     let result =
         convert(&text, format, options, layout, file, &mut warnings).and_then(|json| parse(&json));
     let value = result.map_err(|error| match error.downcast_ref() {
@@ -70,10 +70,10 @@ pub(crate) fn print_warnings(warnings: &Warnings, file: &Path) {
 /// Converts a document to JSON text, detecting the format if `format` is `None`.
 pub(crate) fn json<'a>(
     text: &'a str,
-    format: Option<FileFormat>,
+    format: Option<Format>,
     layout: Layout,
     file: &Path,
     warnings: &mut Warnings,
 ) -> anyhow::Result<Cow<'a, str>> {
-    convert(text, format.map(Format::from), FormatOptions::default(), layout, file, warnings)
+    convert(text, format, FormatOptions::default(), layout, file, warnings)
 }

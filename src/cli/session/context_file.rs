@@ -68,16 +68,15 @@ impl File {
         if std::fs::metadata(path).is_err_and(|error| absent.contains(&error.kind())) {
             return Ok(Self::default());
         }
-        let file = Self::parse(&input::bytes(path, BYTES_MAX)?);
+        let file = Self::parse(&input::text(path, BYTES_MAX)?);
         Ok(file.map_err(|error| Usage(format!("{}: {error:#}", path.display())))?)
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
-        let text = input::decode(bytes)?;
+    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
-        let file: Self = yaml::typed(&text).context("invalid context file")?;
+        let file: Self = yaml::typed(text).context("invalid context file")?;
         for (name, context) in &file.contexts {
             check_name(name).map_err(|error| anyhow!(error.0))?;
             if context.token.is_some() && context.token_file.is_some() {
@@ -126,7 +125,7 @@ mod tests {
     use super::*;
 
     fn fails(text: &str) -> String {
-        format!("{:#}", File::parse(text.as_bytes()).unwrap_err())
+        format!("{:#}", File::parse(text).unwrap_err())
     }
 
     #[test]
@@ -158,7 +157,7 @@ mod tests {
         assert!(fails("contexts:\n  a: {token: t, token_file: f}\n").contains("token_file"));
         assert!(fails("contexts:\n  \"a b\": {}\n").contains("a b"));
         assert!(fails("contexts:\n  a: {output: xml}\n").contains("table, json, yaml"));
-        assert_eq!(File::parse(b" \n").unwrap(), File::default());
+        assert_eq!(File::parse(" \n").unwrap(), File::default());
     }
 
     #[test]
@@ -188,7 +187,7 @@ mod tests {
 
     #[test]
     fn debug_output_hides_the_token() {
-        let file = File::parse(b"contexts: {a: {token: lcm_hidden}}").unwrap();
+        let file = File::parse("contexts: {a: {token: lcm_hidden}}").unwrap();
         assert!(!format!("{file:?}").contains("hidden"));
     }
 }

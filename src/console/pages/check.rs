@@ -7,7 +7,7 @@ use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Action, Environment, Namespace, Value};
 use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest};
-use llm_config_values::credentials::has_credential;
+use llm_config_values::credentials::{has_credential, mentions_credential};
 use maud::{Markup, html};
 
 use crate::links::entry_link;
@@ -43,7 +43,8 @@ pub(crate) async fn report(
             if entry.address.environment.as_str() != environment {
                 inherited.insert(key.to_owned(), entry.address.environment);
             }
-            if value::json(entry).is_some_and(|json| has_credential(key, json)) {
+            let is_exposed = |json| has_credential(key, json) || mentions_credential(key, json);
+            if value::json(entry).is_some_and(is_exposed) {
                 credentials.push(Target::of(&entry.address));
             }
         }

@@ -206,18 +206,23 @@ async fn export_form(call: &ConsoleCall, scope: &Target) -> Result<Markup> {
 }
 
 pub(crate) async fn import(call: ConsoleCall) -> HandlerResult {
-    let (scope, Import { intent, warnings }) = match read(&call).await {
+    let (scope, import) = match read(&call).await {
         Ok(import) => import,
         Err(error) => return form(&call, Some(correctable(error)?)).await,
     };
     let previous = link(&["ns", &scope.namespace], &[("env", &scope.environment)]);
-    if call.form.text("do") != "review" {
-        return plan::submit(&call, intent, &previous).await;
+    let is_review = call.form.text("do") == "review";
+    if !is_review && !import.has_ambiguous_values() {
+        return plan::submit(&call, import.intent, &previous).await;
     }
-    let plan = match plan::preview(&call, intent).await {
+    // Only a plan knows which values become secrets.
+    let plan = match preview(&call, &import).await {
         Ok(plan) => plan,
         Err(error) => return form(&call, Some(correctable(error)?)).await,
     };
+    if !is_review {
+        return plan::submit(&call, import.intent, &previous).await;
+    }
     let fields = FIELDS.map(|name| (name, call.form.text(name)));
     let form = PlanForm {
         action_url: link(&["import", &scope.namespace], &[("env", &scope.environment)]),
@@ -226,7 +231,7 @@ pub(crate) async fn import(call: ConsoleCall) -> HandlerResult {
         comment: "",
         content: html! { (hidden(fields)) (plaintext_history(&plan)) },
     };
-    let main = html! { (file_warnings(&warnings)) (form.render(&call, &plan).await) };
+    let main = html! { (file_warnings(&import.warnings)) (form.render(&call, &plan).await) };
     Ok(Page::new("Review import")
         .in_namespace(&scope.namespace, &scope.environment)
         .render(&call, &main))
@@ -241,6 +246,12 @@ async fn read(call: &ConsoleCall) -> Result<(Target, Import)> {
         if upload.moves_credentials() { inherited(call, &scope).await? } else { BTreeMap::new() };
     let import = upload.convert(&call.context(), scope.clone(), own, inherited).await?;
     Ok((scope, import))
+}
+
+async fn preview(call: &ConsoleCall, import: &Import) -> Result<Plan> {
+    let plan = plan::preview(call, import.intent.clone()).await?;
+    import.check_secrets(&plan)?;
+    Ok(plan)
 }
 
 fn file_warnings(warnings: &[String]) -> Markup {

@@ -7,6 +7,7 @@ use std::collections::hash_map::Entry;
 use std::fmt;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use llm_config_values::import::is_reference;
 use llm_config_values::json::Tree;
 use llm_config_values::likely_cause;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -16,8 +17,9 @@ use serde_saphyr::{Error, Location, Spanned};
 pub use llm_config_values::yaml::{document, number, of};
 
 use crate::size::{self, Layout};
+use crate::stack;
 use crate::upload::{self, Limits};
-use crate::warnings::Warnings;
+use crate::warnings::{REFERENCE, Warnings};
 pub(crate) use scalars::Reader;
 use scalars::{
     DUPLICATE_KEY, KEY, ZERO, has_leading_zero, is_non_string_key, json_number, number_warning,
@@ -27,6 +29,16 @@ use scalars::{
 /// Parses a single YAML document, preserving number literals. Adds a warning for each value that
 /// YAML 1.1 and 1.2 interpret differently.
 pub(crate) fn read(
+    text: &str,
+    reader: Reader,
+    layout: Layout,
+    limits: Limits,
+    warnings: &mut Warnings,
+) -> anyhow::Result<Tree> {
+    stack::run(|| parse(text, reader, layout, limits, warnings))
+}
+
+fn parse(
     text: &str,
     reader: Reader,
     layout: Layout,
@@ -47,15 +59,39 @@ pub(crate) fn read(
         .map_err(|error| {
             if exceeds_budget(&error) {
                 upload::too_large().into()
+            } else if let Some(line) = unquoted_template_line(text, &error) {
+                anyhow!("line {line}: quote a value that starts with `{{{{`")
             } else {
                 anyhow!(reason(&error))
             }
         })?;
+    if let ([document], Layout::Entries) = (documents.as_slice(), layout) {
+        report_references(&document.value, warnings);
+    }
     match documents.len() {
         0 => Ok(Tree::Plain("null".to_owned())),
         1 => Source { text, reader, warnings }.tree(documents.remove(0)),
         count => bail!("found {count} documents; put each one in a separate file"),
     }
+}
+
+/// Reports the entries that are references, which an import skips if they would replace a secret.
+fn report_references(document: &Node, warnings: &mut Warnings) {
+    let Node::Object(entries) = document else { return };
+    for (key, value) in entries {
+        if matches!(&value.value, Node::String(text) if is_reference(&key.value, text)) {
+            warnings.add(key.defined.line(), REFERENCE);
+        }
+    }
+}
+
+/// Returns the line of an error if it has a value such as `{{question}}`, which YAML reads as a
+/// mapping whose key is a mapping.
+fn unquoted_template_line(text: &str, error: &Error) -> Option<u64> {
+    let number = error.location()?.line();
+    let line = text.lines().nth(usize::try_from(number).ok()?.checked_sub(1)?)?;
+    let before = line.split_once("{{")?.0.trim();
+    (before.is_empty() || before.ends_with([':', '-', '[', ','])).then_some(number)
 }
 
 /// Deserializes a value from YAML.
@@ -114,6 +150,12 @@ impl<'a> Source<'a> {
         Some(self.text.get(start..end)?.trim())
     }
 
+    fn has_string_tag(&self, location: &Location) -> bool {
+        let start = location.span().byte_offset().and_then(|start| usize::try_from(start).ok());
+        let before = start.and_then(|start| self.text.get(..start));
+        before.is_some_and(|before| before.ends_with("!!str "))
+    }
+
     fn tree(&mut self, node: Spanned<Node>) -> anyhow::Result<Tree> {
         let location = node.defined;
         let line = location.line();
@@ -132,6 +174,7 @@ impl<'a> Source<'a> {
                     format!("line {line}: number cannot be represented in JSON; quote it to make it a string")
                 })?)
             }
+            Node::String(text) if self.has_string_tag(&location) => Tree::String(text),
             Node::String(text) if self.literal(&location) == Some(&text) => {
                 self.plain_scalar(text, line)
             }
@@ -333,6 +376,14 @@ mod tests {
             text("+123456789012345678901234567890").unwrap(),
             "123456789012345678901234567890"
         );
+    }
+
+    #[test]
+    fn a_string_tag_overrides_python_booleans() {
+        let warnings = &mut Warnings::default();
+        let tree =
+            super::read("[!!str no, no]", Reader::Python, Layout::Value, Limits::Local, warnings);
+        assert_eq!(tree.unwrap().compact(), r#"["no",false]"#);
     }
 
     #[test]

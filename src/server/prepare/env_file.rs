@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use llm_config_replica::StartError;
-use llm_config_values::dotenv::{self, TOML_UNSUPPORTED, Variable};
+use llm_config_values::dotenv::{self, Variable};
 
 use super::node_options::NodeOptions;
 use super::text::{quote, read_text};
@@ -21,10 +21,7 @@ pub(super) fn render(source: Option<&Path>, options: &NodeOptions) -> Result<Str
     let invalid =
         |reason: String| StartError::Usage(format!("--env-file {}: {reason}", path.display()));
     let text = read_text(path).map_err(invalid)?;
-    // Here, a `[section]` header usually comes from ~/.aws/credentials.
-    let section_hint = "expected NAME=VALUE, such as AWS_ACCESS_KEY_ID=..., without sections";
-    let variables = dotenv::parse(&text)
-        .map_err(|reason| invalid(reason.replace(TOML_UNSUPPORTED, section_hint)))?;
+    let variables = dotenv::parse(&text).map_err(invalid)?;
     for variable in variables {
         check(&variable, options)
             .map_err(|reason| invalid(format!("line {}: {reason}", variable.line)))?;
@@ -48,10 +45,8 @@ fn check(variable: &Variable, options: &NodeOptions) -> Result<(), &'static str>
             "this variable would override a generated option; remove it, and edit node.yaml instead",
         );
     }
-    if variable.has_reference {
-        return Err(
-            "variables are not expanded; write the value, or use single quotes for a literal $",
-        );
+    if let Some(ambiguity) = variable.ambiguity {
+        return Err(ambiguity.message());
     }
     if variable.value.contains(char::is_control) {
         return Err("the value contains a line break or another control character");

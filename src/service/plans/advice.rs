@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use llm_config_domain::Address;
 use llm_config_domain::effects::Write;
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_values::credentials::has_credential;
+use llm_config_values::credentials::{has_credential, mentions_credential};
 use llm_config_values::variables;
 
 use super::draft::plaintext;
@@ -65,6 +65,9 @@ impl Service {
             }
             if has_credential(address.key.as_str(), json) {
                 let message = "looks like a credential, but is stored in plaintext; rotate it if it is real, and store the new one as a secret";
+                found.push((Topic::Credential, message.into()));
+            } else if mentions_credential(address.key.as_str(), json) {
+                let message = "mentions a key or a URL with a password in plaintext; if it is real, remove it and rotate it";
                 found.push((Topic::Credential, message.into()));
             }
             notices.extend(found.into_iter().map(notice));

@@ -62,6 +62,12 @@ impl Service {
                         ));
                     }
                     Decision::KeepSecret => true,
+                    Decision::SkipReference => {
+                        let notice =
+                            NoticeKind::Warning.at(&set.address, import::SKIPPED_REFERENCE);
+                        draft.notices.push(notice.about(Topic::Credential));
+                        true
+                    }
                     Decision::Unchanged => has_same_details,
                     Decision::WritePlaintext => false,
                     Decision::WriteSecret { is_declared } => {
@@ -134,7 +140,7 @@ fn decide(
         (_, Detected::Secret) => Encryption::Detected,
         _ => Encryption::Inherited,
     };
-    let decision = import::decide(json, current, encryption, rules.allow_empty);
+    let decision = import::decide(key, json, current, encryption, rules.allow_empty);
     if decision == Decision::WritePlaintext && matches!(detected, Detected::Unsupported(_)) {
         return Err(invalid(
             key,

@@ -3,15 +3,14 @@
 
 use std::collections::HashMap;
 
-use crate::credentials::has_credential;
-use crate::json::quoted;
+use crate::credentials::{Kind, classify};
 
 /// The total size of the inserted text. A few lines that each double a value could exhaust memory.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Definitions {
-    values: HashMap<String, String>,
+    values: HashMap<String, (String, Kind)>,
     expanded_bytes: usize,
 }
 
@@ -36,9 +35,10 @@ impl Definitions {
         let mut includes_credential = false;
         for &offset in dollars {
             let Some(reference) = reference(&text[offset + 1..])? else { continue };
-            let replacement = match (self.values.get(reference.name), reference.default) {
-                (Some(defined), Some(default)) if defined.is_empty() => default,
-                (Some(defined), _) => defined,
+            let default = reference.default.map(|text| (text, classify(reference.name, text)));
+            let (replacement, kind) = match (self.values.get(reference.name), default) {
+                (Some((defined, _)), Some(default)) if defined.is_empty() => default,
+                (Some((defined, kind)), _) => (defined.as_str(), *kind),
                 (None, Some(default)) => default,
                 (None, None) => {
                     return Err(
@@ -50,18 +50,19 @@ impl Definitions {
             if self.expanded_bytes > EXPANDED_BYTES_MAX {
                 return Err("the expanded values are too large");
             }
-            includes_credential |= has_credential(reference.name, &quoted(replacement));
+            includes_credential |= kind == Kind::Credential;
             value.push_str(&text[copied..offset]);
             value.push_str(replacement);
             copied = offset + 1 + reference.length;
         }
         value.push_str(&text[copied..]);
-        if includes_credential && !has_credential(name, &quoted(&value)) {
+        let kind = classify(name, &value);
+        if includes_credential && kind != Kind::Credential {
             return Err(
                 "copies a credential into a value that wouldn't be recognized as one; store that value as a secret separately",
             );
         }
-        self.values.insert(name.to_owned(), value.clone());
+        self.values.insert(name.to_owned(), (value.clone(), kind));
         Ok(value)
     }
 }

@@ -12,7 +12,8 @@ use std::collections::{BTreeSet, HashSet};
 use anyhow::{Context as _, bail, ensure};
 use llm_config_client::v1::plan_request::ImportScope;
 use llm_config_client::{Client, v1};
-use llm_config_formats::warnings::{self, list_keys as list};
+use llm_config_formats::warnings::{self, AmbiguousValues, list_keys as list};
+use llm_config_values::import::SKIPPED_REFERENCE;
 
 use crate::args::{DeleteEntries, FileFormat, Import};
 use crate::commands::clients::{self, Written};
@@ -29,7 +30,8 @@ use crate::session::{Session, hints, permissions};
 use plan::{Destination, Plan, Scope, plan};
 pub(crate) use plan::{Step, parts, parts_beside};
 
-const FILE_BYTES_MAX: u64 = 1 << 30;
+/// Four times the size of a namespace that applications can load, to leave room for whitespace.
+const FILE_BYTES_MAX: u64 = 256 << 20;
 const ATTEMPTS: u32 = 5;
 /// The maximum number of concurrent changes listed in a message.
 const CHANGES_SHOWN: usize = 10;
@@ -53,6 +55,7 @@ struct ApplyOptions<'a> {
     deletes: Option<Scope<'a>>,
     /// The rollouts in the document, which can only lower the percentage of a running rollout.
     rollouts: Entries,
+    ambiguous: &'a AmbiguousValues,
     skip_confirmation: bool,
     several_transactions: bool,
     dry_run: bool,
@@ -72,14 +75,14 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     format_options.check_label(format).map_err(|problem| Usage(problem.to_owned()))?;
     let (entries, mut warnings) = document::read_with_warnings(
         import.file(),
-        import.format,
+        format,
         format_options,
         Layout::Entries,
         FILE_BYTES_MAX,
         document::entries,
     )?;
     let (mut entries, rollouts) = workflows::separate(entries, import);
-    if let Some(warning) = warnings::corruption(&entries) {
+    for warning in warnings::about_values(&entries) {
         say!("warning: {warning}");
     }
     let namespace = &import.namespace();
@@ -96,7 +99,8 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     // The file still has these keys, so `--replace` must not delete them.
     let checked_count = entries.len();
     entries.extend(guesses);
-    let implied = &secrets::implied(session, &entries, &before, import).await?;
+    let implied =
+        &secrets::implied(session, &entries, &warnings.ambiguous, &before, import).await?;
     if import.detect_secrets == Some(true) {
         detected.extend(implied.keys().cloned());
     }
@@ -134,6 +138,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         import_scope,
         deletes: import.replace.then_some(scope),
         rollouts,
+        ambiguous: &warnings.ambiguous,
         skip_confirmation: import.yes,
         several_transactions: import.in_parts,
         dry_run: import.dry_run,
@@ -180,6 +185,7 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
             secrets: true,
         }),
         rollouts: Entries::new(),
+        ambiguous: &AmbiguousValues::default(),
         skip_confirmation: args.yes,
         several_transactions: args.in_parts,
         dry_run: args.dry_run,
@@ -216,6 +222,8 @@ async fn apply(
         workflows::lower_percentages(&mut plan, &options.rollouts, &before, destination)?;
         check_values(&plan)?;
         let compared = secrets::skip_unchanged(&session.client, &mut plan).await?;
+        let checked = options.ambiguous.check_secrets(plan.secrets());
+        checked.map_err(|problem| Usage(format!("{problem}. Nothing was written")))?;
         // A proposal reports its own warnings.
         if options.propose.is_none() {
             compared.iter().for_each(report::risks);
@@ -224,6 +232,9 @@ async fn apply(
         let report_secrets = || {
             if mask_count > 0 {
                 say!("secrets that are masked in the file were left unchanged ({mask_count})");
+            }
+            for key in &plan.references {
+                say!("warning: {} {SKIPPED_REFERENCE}", output::name(key));
             }
             if !plan.kept.is_empty() {
                 let keys = list(plan.kept.iter().map(String::as_str));

@@ -104,6 +104,8 @@ pub(super) struct Plan {
     pub(super) preview: Preview,
     /// The number of secrets that are masked in the file.
     pub(super) masked: usize,
+    /// Keys of secrets that are references in the file.
+    pub(super) references: Vec<String>,
     /// Keys that are masked in the file but are not secrets, so their values are unknown.
     pub(super) unknown: Vec<String>,
     /// Keys of secrets that are missing from the file, but are not deleted.
@@ -118,6 +120,13 @@ impl Plan {
         changes.map(|change| change.key.as_str())
     }
 
+    /// Returns the keys of the secrets that the plan writes.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &str> {
+        let changes = self.preview.changes.iter();
+        let secrets = changes.filter(|change| change.secret && change.action != "delete");
+        secrets.map(|change| change.key.as_str())
+    }
+
     fn add_value(
         &mut self,
         key: &str,
@@ -129,6 +138,7 @@ impl Plan {
         match decision {
             Decision::Unchanged => self.preview.unchanged += 1,
             Decision::KeepSecret => self.masked += 1,
+            Decision::SkipReference => self.references.push(key.to_owned()),
             Decision::RejectMask => self.unknown.push(key.to_owned()),
             Decision::RejectEmpty => self.blank.push(key.to_owned()),
             Decision::WritePlaintext | Decision::WriteSecret { .. } => {
@@ -240,7 +250,7 @@ fn decide(
     } else {
         Encryption::Inherited
     };
-    import::decide(json, current, encryption, destination.allow_empty)
+    import::decide(key, json, current, encryption, destination.allow_empty)
 }
 
 fn step(destination: Destination<'_>, key: &str, current: Option<&v1::Entry>, op: Op) -> Step {

@@ -4,7 +4,8 @@
 use std::collections::HashSet;
 
 use llm_config_client::{Client, v1};
-use llm_config_values::import::is_blank;
+use llm_config_formats::warnings::AmbiguousValues;
+use llm_config_values::import::{is_blank, is_reference_json};
 use llm_config_values::json::MASK;
 
 use super::plan::{Plan, parts};
@@ -20,6 +21,7 @@ use crate::session::Session;
 pub(super) async fn implied(
     session: &Session,
     entries: &Entries,
+    ambiguous: &AmbiguousValues,
     stored: &Snapshot,
     import: &Import,
 ) -> anyhow::Result<secrets::Implied> {
@@ -27,8 +29,11 @@ pub(super) async fn implied(
     let mut keys = Vec::new();
     for (key, value) in entries {
         let json = value.get();
-        let is_relevant =
-            json == MASK || is_blank(json) || declares_secrets && json.starts_with('"');
+        let is_relevant = json == MASK
+            || is_blank(json)
+            || is_reference_json(key, json)
+            || ambiguous.contains(key)
+            || declares_secrets && json.starts_with('"');
         if is_relevant && !stored.entries.contains_key(key) {
             keys.push(key.as_str());
         }
@@ -48,10 +53,8 @@ pub(super) async fn skip_unchanged(
     client: &Client,
     plan: &mut Plan,
 ) -> anyhow::Result<Vec<v1::Plan>> {
-    let changes =
-        plan.preview.changes.iter().filter(|change| change.secret && change.action != "delete");
-    let secret_keys: HashSet<_> = changes.map(|change| &change.key).collect();
-    let steps = plan.steps.iter().filter(|step| secret_keys.contains(&step.key));
+    let secret_keys: HashSet<_> = plan.secrets().collect();
+    let steps = plan.steps.iter().filter(|step| secret_keys.contains(step.key.as_str()));
     let mut options = v1::PlanOptions::default();
     // The empty secrets that remain were allowed.
     options.import.get_or_insert_default().allow_empty = true;

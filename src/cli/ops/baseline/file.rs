@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
 use super::measures::{MEASURES, Measure, named};
-use crate::formats::{input, yaml};
+use crate::formats::yaml;
 
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -39,8 +39,8 @@ pub(crate) struct Baselines {
 }
 
 impl Baselines {
-    pub(crate) fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
-        let file: Self = yaml::typed(&input::decode(bytes)?)?;
+    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
+        let file: Self = yaml::typed(text)?;
         for (section, numbers) in [
             ("baselines", &file.baselines),
             ("worst_hours", &file.worst_hours),
@@ -87,12 +87,12 @@ mod tests {
 
     #[test]
     fn round_trips_and_honors_explicit_thresholds() {
-        let mut file = Baselines::parse(DOCUMENTED.as_bytes()).unwrap();
+        let mut file = Baselines::parse(DOCUMENTED).unwrap();
         file.recorded_at = Some("2026-01-31T12:00:00Z".into());
         file.cluster = Some("yes: \"no\"".into());
         file.thresholds.insert("error_rate_pct".into(), 2.0);
         file.gaps.insert("p95_latency_ms".into(), "no requests\nat all".into());
-        let reparsed = Baselines::parse(file.yaml().unwrap().as_bytes()).unwrap();
+        let reparsed = Baselines::parse(&file.yaml().unwrap()).unwrap();
         assert_eq!(reparsed, file);
         let thresholds: Vec<f64> = reparsed.known().map(|(_, _, threshold)| threshold).collect();
         assert_eq!(thresholds, [1200.0, 54.0, 80.0, 48.0, 1.8, 2.0]);
@@ -110,7 +110,7 @@ mod tests {
             ("baselines: {p95_latency_ms: x}", "line 1"),
             ("baselines: {p95_latency_ms: 1}\nthreshold: {}", "threshold"),
         ] {
-            let error = format!("{:#}", Baselines::parse(text.as_bytes()).unwrap_err());
+            let error = format!("{:#}", Baselines::parse(text).unwrap_err());
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -166,7 +166,7 @@ fn recorded_table(file: &Baselines) -> Table {
 }
 
 pub(crate) fn read(path: &Path) -> anyhow::Result<Baselines> {
-    let file = Baselines::parse(&input::bytes(path, FILE_BYTES_MAX)?);
+    let file = Baselines::parse(&input::text(path, FILE_BYTES_MAX)?);
     Ok(file.map_err(|error| Usage(format!("{}: {error:#}", path.display())))?)
 }
 

@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn every_threshold_has_a_rule() {
         let text = "recorded_at: \"2026-01-31T12:00:00Z\"\nwindow: 7d\nbaselines: {p95_latency_ms: 45, cache_hit_rate_pct: 85}\n";
-        let file = Baselines::parse(text.as_bytes()).unwrap();
+        let file = Baselines::parse(text).unwrap();
         let selector = Selector { job: "llm-config-manager".into(), cluster: "a\"b".into() };
         let rules: Value = serde_saphyr::from_str(&yaml(&file, &selector).unwrap()).unwrap();
         let rules = rules["groups"][0]["rules"].as_array().unwrap();

@@ -8,11 +8,12 @@ use llm_config_domain::Entry;
 use llm_config_domain::rollouts::rollout;
 use llm_config_formats::credentials::{self, Stored};
 use llm_config_formats::document::{Entries, Format, FormatOptions};
-use llm_config_formats::{dotenv, litellm, rollouts, upload, warnings};
+use llm_config_formats::warnings::{self, AmbiguousValues};
+use llm_config_formats::{litellm, rollouts, upload};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    Context, DeleteRequest, ImportRules, ImportScope, Intent, SetRequest, Target, TxnOpRequest,
-    WriteOptions,
+    Context, DeleteRequest, ImportRules, ImportScope, Intent, Plan, SetRequest, Target,
+    TxnOpRequest, WriteOptions,
 };
 use llm_config_values::json::same_text;
 use llm_config_values::rollout::{is_rollout, target_key};
@@ -28,17 +29,23 @@ pub(super) const FIELDS: [&str; 7] =
     ["document", "file", "format", "label", "expand", "replace", "plaintext"];
 
 /// The form value and the label of each format.
-pub(super) const FORMATS: [(&str, &str, Option<Format>); 6] = [
-    ("", "Detect JSON, YAML or .env", None),
+pub(super) const FORMATS: [(&str, &str, Option<Format>); 7] = [
+    ("", "Detect JSON, YAML, TOML or .env", None),
     ("json", "JSON", Some(Format::Json)),
     ("yaml", "YAML", Some(Format::Yaml)),
+    ("toml", "TOML", Some(Format::Toml)),
     ("dotenv", ".env", Some(Format::Dotenv)),
     ("litellm", "LiteLLM config.yaml", Some(Format::Litellm)),
     ("langfuse", "Langfuse prompts", Some(Format::Langfuse)),
 ];
 
 /// The CLI options that messages about a file mention, and their equivalents in the form.
-const CONTROLS: [(&str, &str); 8] = [
+const CONTROLS: [(&str, &str); 13] = [
+    ("without `import --expand`", "unless you select that option"),
+    ("pass --format toml or --format dotenv", "select one of them as the format"),
+    ("pass --format toml", "select the TOML format"),
+    ("pass --format dotenv", "select the .env format"),
+    ("pass --format if", "select a format if"),
     ("--expand requires", "“Expand the variables” requires"),
     ("--label requires --format langfuse", "a label requires the Langfuse format"),
     ("pass --label latest", "enter the label latest"),
@@ -68,6 +75,23 @@ pub(super) struct Import {
     pub(super) intent: Intent,
     /// The warnings about the file. The plan has the notices about its effects.
     pub(super) warnings: Vec<String>,
+    ambiguous: AmbiguousValues,
+}
+
+impl Import {
+    /// Returns whether [`Self::check_secrets`] can fail.
+    pub(super) fn has_ambiguous_values(&self) -> bool {
+        !self.ambiguous.is_empty()
+    }
+
+    /// Fails if the import's plan writes an ambiguous value as a secret.
+    pub(super) fn check_secrets(&self, plan: &Plan) -> Result<()> {
+        let secrets =
+            plan.writes.iter().map(|write| &write.after).filter(|after| after.is_secret());
+        self.ambiguous
+            .check_secrets(secrets.map(|after| after.address.key.as_str()))
+            .map_err(invalid)
+    }
 }
 
 impl Upload {
@@ -128,15 +152,9 @@ impl Upload {
         let (file, mut warnings) =
             upload::read(self.contents.as_bytes(), &self.name, self.format, options)
                 .map_err(invalid)?;
-        // The review masks secrets, so it couldn't show that one has an unexpanded variable.
-        if let Some(line) = warnings.first_line(dotenv::NOT_SUBSTITUTED) {
-            return Err(invalid(format!(
-                "line {line}: variables are not expanded unless you select that option; to keep a `$`, use single quotes"
-            )));
-        }
         let (rollouts, mut entries): (Entries, Entries) =
             file.into_iter().partition(|(key, json)| is_rollout(key, json.get().as_bytes()));
-        let corruption = warnings::corruption(&entries);
+        let about_values = warnings::about_values(&entries);
         let mut new_secrets = BTreeSet::new();
         if self.detect_secrets {
             new_secrets = self.extract_secrets(&mut entries, own, inherited)?;
@@ -176,8 +194,9 @@ impl Upload {
             import_scope: self.is_proposal.then_some(import_scope),
         };
         let messages =
-            warnings.messages().chain(corruption).chain(lowered.notes).chain(lowered.warning);
-        Ok(Import { intent, warnings: messages.map(with_control_names).collect() })
+            warnings.messages().chain(about_values).chain(lowered.notes).chain(lowered.warning);
+        let messages = messages.map(with_control_names).collect();
+        Ok(Import { intent, warnings: messages, ambiguous: warnings.ambiguous })
     }
 
     /// Gives each credential its own entry. Returns the secrets that the service might not detect,

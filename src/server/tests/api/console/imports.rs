@@ -60,6 +60,12 @@ async fn imports_each_format_like_the_cli() {
             json!({"a": "no", "b": {"c": 1}, "d": {"c": 1}}),
             "line 1: yes, no",
         ),
+        (
+            vec![("file", "settings.toml")],
+            "stream = false\r\ntemperature = 0.2\r\nstop = [\"END\"]",
+            json!({"stream": false, "temperature": 0.2, "stop": ["END"]}),
+            "",
+        ),
         (vec![("file", "flow.yml")], "{a: 1}", json!({"a": 1}), ""),
         (
             vec![],
@@ -123,6 +129,8 @@ async fn rejects_bad_files_without_showing_their_values() {
         bomb.push_str(&format!("a{level}: &a{level} [{aliases}]\n"));
     }
     let nested = |depth| format!("a: {}SECRET{}", "[".repeat(depth), "]".repeat(depth));
+    let key = ["a"; 79].join(".");
+    let deep_toml = format!("a = {}'SECRET'{}", format!("{{{key} = ").repeat(79), "}".repeat(79));
     let large = format!("A={}", "SECRET".repeat(200_000));
     for (option, file, problem) in [
         (("format", ""), r#"{"a": "SECRET",}"#, "invalid JSON"),
@@ -134,7 +142,10 @@ async fn rejects_bad_files_without_showing_their_values() {
         (("format", ""), &nested(79), "64"),
         (("format", ""), &nested(100_000), "nesting exceeds the limit"),
         (("format", ""), &large, "the value of \"A\" exceeds the limit of 1 MiB"),
-        (("file", "app.toml"), "[server]\nkey = \"SECRET\"", "TOML is not supported"),
+        (("file", "app.toml"), "[server]\nkey = SECRET", "line 2: invalid TOML"),
+        (("format", "toml"), &deep_toml, "nesting exceeds the limit"),
+        (("format", ""), "[server]\nkey = \"SECRET\"", "select the TOML format"),
+        (("format", ""), "password: !SECRET0", "line 1: unsupported YAML tag;"),
         (("expand", "1"), "A=SECRET$PATH", "no earlier line defines"),
         (("expand", "1"), "a: SECRET", "“Expand the variables” requires a .env file"),
         (("label", "latest"), "a: SECRET", "a label requires the Langfuse format"),

@@ -156,7 +156,7 @@ async fn imports_an_export_through_a_plan() {
         (r#"{"a": 1, "a": 2}"#, "duplicate key"),
         (r#"{"new": "********"}"#, "is a masked secret"),
         (r#"{"model": {"api_key": "x"}}"#, "cannot encrypt"),
-        ("A=1\nB=$A", "line 2: variables are not expanded"),
+        ("A=1\nB_PASSWORD=pa$A", "is ambiguous: variables are not expanded unless you select"),
     ] {
         assert_contains(&review(document).await, problem);
     }
