@@ -7,7 +7,7 @@ document! {
     Schema of Schema {
         namespace: String,
         key: String,
-        /// The JSON Schema document (draft 2020-12).
+        /// The JSON Schema document (2020-12 or draft-07).
         #[schema(value_type = serde_json::Value)]
         schema: Json,
         /// The schema version. Versions come from a cluster-wide counter, so they are unique across

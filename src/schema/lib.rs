@@ -1,33 +1,49 @@
-//! Validates values against JSON Schemas (draft 2020-12).
+//! Validates values against JSON Schemas (draft 2020-12 and draft-07).
 //!
-//! A [`Contract`] is a compiled schema. The `jsonschema` crate performs the validation, which can't
-//! be interrupted, so callers first check its cost with [`Contract::is_quick`]. `document` counts
-//! the steps for subschemas, and `pattern` counts the steps for regular expressions. `messages`
-//! describes errors without revealing the value.
+//! A [`Contract`] is a compiled schema. The `jsonschema` crate compiles and validates. Neither can be
+//! interrupted, so this crate estimates the cost of each first, and rejects what is past a limit.
+//! `size` and `document` do that for subschemas, and `pattern` for regular expressions. The estimates
+//! depend on how the library works, so `tests/costly.rs` compares them with real allocations.
+//! `messages` describes errors without revealing the value.
 //!
 //! This crate does no I/O, and never fetches a referenced schema.
 
 #[cfg(test)]
 mod builtin_tests;
 mod document;
+#[cfg(test)]
+mod draft_7_tests;
+mod equality;
 mod messages;
 mod pattern;
 mod prompt_hints;
+mod size;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use jsonschema::error::ValidationErrorKind as Kind;
-use jsonschema::{PatternOptions, ValidationError, Validator, draft202012};
+use jsonschema::{PatternOptions, ValidationError, Validator};
+use llm_config_values::json;
 use serde_json::Value;
 
 use document::Document;
-use pattern::PATTERN_BYTES_MAX;
+use document::cost::{Cost, TooCostly};
+use pattern::{PATTERN_BYTES_MAX, Patterns};
+use size::Budget;
 
 pub use document::below;
 pub use document::keywords::{Element, Ids, Name};
+pub use size::COMPILED_BYTES_MAX;
 
 /// Maximum number of steps to validate a value (roughly 100 ms).
 const STEPS_MAX: u64 = 2_000_000;
-/// Maximum number of steps to run inline on an async runtime thread.
+/// Maximum memory for the errors of one value, if every assertion were to fail.
+const ERRORS_BYTES_MAX: u64 = 128 << 20;
+/// Limits for running inline on an async runtime thread.
 const INLINE_STEPS_MAX: u64 = 10_000;
+const INLINE_ERRORS_BYTES_MAX: u64 = 8 << 20;
+/// The library compiles nested subschemas and references recursively.
+const COMPILER_STACK_BYTES: usize = 64 << 20;
 pub const VIOLATIONS_MAX: usize = 20;
 const MESSAGE_BYTES_MAX: usize = 256;
 
@@ -68,43 +84,57 @@ pub fn with_path(path: &str, message: &str) -> String {
 pub struct Contract {
     validator: Validator,
     document: Document,
+    patterns: Patterns,
+    /// The compiled size, plus what the regexes may have cached since.
+    bytes: AtomicUsize,
 }
 
 impl Contract {
+    /// Compiles a schema, which can block the thread for most of a second. Fails if the schema is
+    /// invalid or past a limit.
     pub fn read(text: &[u8]) -> Result<Self, String> {
-        let schema: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(COMPILER_STACK_BYTES);
+            // An error would blame the schema, so panic as `thread::spawn` does.
+            let compiling = thread
+                .spawn_scoped(scope, || Self::compile(text))
+                .unwrap_or_else(|error| panic!("failed to spawn thread: {error}"));
+            compiling.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    fn compile(text: &[u8]) -> Result<Self, String> {
+        let schema = json::parse(text).map_err(|error| error.to_string())?;
         if !(schema.is_object() || schema.is_boolean()) {
             return Err("must be an object or a boolean".into());
         }
-        let describe = |error: ValidationError<'_>| {
-            let path = truncate(error.instance_path().to_string());
-            with_path(&path, &truncate(error.masked().to_string()))
-        };
-        draft202012::meta::validate(&schema).map_err(describe)?;
-        let document = Document::read(&schema)?;
-        let patterns =
-            PatternOptions::regex().size_limit(PATTERN_BYTES_MAX).dfa_size_limit(PATTERN_BYTES_MAX);
-        let options = draft202012::options().with_pattern_options(patterns);
-        let validator = options.build(&schema).map_err(|error| {
-            // The library reports every pattern that it can't compile as `not a "regex"`.
-            let is_pattern = matches!(error.kind(), Kind::Format { .. });
-            let reason = is_pattern.then(|| document.pattern_error()).flatten();
-            reason.unwrap_or_else(|| describe(error))
-        })?;
-        Ok(Self { validator, document })
+        let mut budget = Budget::default();
+        let document = Document::read(&schema, &mut budget)?;
+        let patterns = Patterns::compile(&document.patterns, &mut budget)?;
+        let validator = build_validator(&schema, &document, &patterns)?;
+        Ok(Self { validator, document, patterns, bytes: budget.used().into() })
+    }
+
+    /// Returns an estimate of the memory in use. It starts below [`COMPILED_BYTES_MAX`], and grows
+    /// as patterns are matched, because regexes keep their caches.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn cost(&self, value: &Value, steps_max: u64) -> Result<Cost, TooCostly> {
+        self.document.cost(&self.patterns, value, steps_max)
     }
 
     /// Returns whether validation is cheap enough to run on an async runtime thread, or `None` if
     /// it would exceed the step limit.
     pub fn is_quick(&self, value: &Value) -> Option<bool> {
-        let steps = self.document.cost(value, STEPS_MAX).ok()?;
-        Some(steps <= INLINE_STEPS_MAX)
+        self.cost(value, STEPS_MAX).ok().map(|cost| is_inline(&cost))
     }
 
     /// Returns whether [`Self::is_quick`] is `Some(true)`. This stops counting much earlier, so it
     /// is safe to call on an async runtime thread.
     pub fn can_run_inline(&self, value: &Value) -> bool {
-        self.document.cost(value, INLINE_STEPS_MAX).is_ok()
+        self.cost(value, INLINE_STEPS_MAX).is_ok_and(|cost| is_inline(&cost))
     }
 
     /// Returns whether a value could depend on the entry `key`, which may be a wildcard.
@@ -115,27 +145,42 @@ impl Contract {
         })
     }
 
-    /// Returns whether the schema allows non-integer numbers.
-    pub fn takes_fractions(&self) -> bool {
-        self.document.takes_fractions()
-    }
-
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
         self.judge(value).0
     }
 
-    /// Validates a value and returns its violations and the entries it references.
+    /// Validates a value and returns its violations and the entries it references. A value that is
+    /// past the step limit gets [`too_costly`].
     pub fn judge(&self, value: &Value) -> (Vec<Violation>, Vec<Name>) {
-        let params = self.document.prompt_params();
-        let errors = self.validator.iter_errors(value);
-        let errors = errors.flat_map(|error| messages::violations(&error, params.as_deref()));
+        let Ok(cost) = self.cost(value, STEPS_MAX) else {
+            return (vec![too_costly()], Vec::new());
+        };
+        self.bytes.fetch_add(cost.retained_bytes, Ordering::Relaxed);
+        let mut violations =
+            if self.validator.is_valid(value) { Vec::new() } else { self.explain(value, &cost) };
         let meaning = self.document.meaning(value);
-        let problems = meaning.problems.into_iter().map(|problem| Violation {
-            path: truncate(problem.path),
-            message: truncate(problem.message),
-            ..problem
-        });
-        (errors.chain(problems).take(VIOLATIONS_MAX).collect(), meaning.names)
+        violations.extend(meaning.problems);
+        violations.truncate(VIOLATIONS_MAX);
+        (violations, meaning.names)
+    }
+
+    /// Describes an invalid value in as much detail as the memory limit allows.
+    fn explain(&self, value: &Value, cost: &Cost) -> Vec<Violation> {
+        let errors: Vec<_> = if cost.all_errors_bytes <= ERRORS_BYTES_MAX {
+            self.validator.iter_errors(value).take(VIOLATIONS_MAX).collect()
+        } else if cost.first_error_bytes <= ERRORS_BYTES_MAX {
+            self.validator.validate(value).err().into_iter().collect()
+        } else {
+            Vec::new()
+        };
+        if errors.is_empty() {
+            let message = "value doesn't match the schema, and is too large to list the errors; \
+                           validate a smaller part of it to find them";
+            return vec![Violation::new("", message)];
+        }
+        let params = self.document.prompt_params();
+        let each = errors.iter().flat_map(|error| messages::violations(error, params.as_deref()));
+        each.take(VIOLATIONS_MAX).collect()
     }
 
     /// Returns the entries that a stored value references.
@@ -144,6 +189,47 @@ impl Contract {
         let is_bounded = self.is_quick(value).is_some();
         if is_bounded { self.document.meaning(value).names } else { Vec::new() }
     }
+}
+
+fn is_inline(cost: &Cost) -> bool {
+    cost.steps <= INLINE_STEPS_MAX && cost.all_errors_bytes <= INLINE_ERRORS_BYTES_MAX
+}
+
+/// Checks a schema against its draft's meta-schema, and compiles it.
+fn build_validator(
+    schema: &Value,
+    document: &Document,
+    patterns: &Patterns,
+) -> Result<Validator, String> {
+    let limits =
+        PatternOptions::regex().size_limit(PATTERN_BYTES_MAX).dfa_size_limit(patterns.cache_bytes);
+    // The library would enforce `format` and the `content` keywords in draft-07 only. Their cost
+    // isn't counted, and its check for embedded JSON doesn't use `json::parse`.
+    let mut options = jsonschema::options()
+        .with_draft(document.draft)
+        .with_pattern_options(limits)
+        .with_keyword("uniqueItems", equality::unique_items)
+        .with_keyword("const", equality::constant)
+        .should_validate_formats(false)
+        .without_content_media_type_support("application/json");
+    for encoding in ["base16", "base32", "base32hex", "base64", "base64url"] {
+        options = options.without_content_encoding_support(encoding);
+    }
+    options.build(schema).map_err(|error: ValidationError<'_>| {
+        // The library reports every pattern that it can't compile as `not a "regex"`.
+        let is_pattern = matches!(error.kind(), Kind::Format { format } if format == "regex");
+        if is_pattern && let Some(reason) = &patterns.error {
+            return reason.clone();
+        }
+        let path = truncate(error.instance_path().to_string());
+        with_path(&path, &truncate(error.masked().to_string()))
+    })
+}
+
+/// Returns whether a schema allows non-integer numbers. This doesn't compile the schema.
+pub fn takes_fractions(text: &[u8]) -> bool {
+    let Ok(schema) = json::parse(text) else { return false };
+    Document::read(&schema, &mut Budget::default()).is_ok_and(|it| it.takes_fractions())
 }
 
 pub fn too_costly() -> Violation {
@@ -158,6 +244,7 @@ fn truncate(mut text: String) -> String {
         let end = (0..=MESSAGE_BYTES_MAX).rev().find(|at| text.is_char_boundary(*at));
         text.truncate(end.unwrap_or_default());
         text.push('…');
+        text.shrink_to_fit();
     }
     text
 }
@@ -205,7 +292,7 @@ mod tests {
             (json!({"properties": {"a": {"type": "number"}}}), false),
             (json!(true), false),
         ] {
-            assert_eq!(contract(&schema).takes_fractions(), expected, "{schema}");
+            assert_eq!(takes_fractions(schema.to_string().as_bytes()), expected, "{schema}");
         }
     }
 
@@ -233,7 +320,6 @@ mod tests {
         {
             assert_eq!(contract(&schema).violations(&reordered), [], "{schema}");
         }
-        // The library compares short arrays pairwise and hashes long ones.
         for padding in [0, 100] {
             let items = (0..padding).map(Value::from).chain([object.clone(), reordered.clone()]);
             assert_eq!(
@@ -306,6 +392,38 @@ mod tests {
         defs.insert("d14".into(), json!({"type": "number"}));
         let contract = contract(&json!({"$ref": "#/$defs/d0", "$defs": defs}));
         assert_eq!(contract.violations(&json!({"a": {"b": {"c": 1}}})), []);
+    }
+
+    #[test]
+    fn keys_reserved_by_serde_json_are_ordinary() {
+        for key in ["$serde_json::private::RawValue", "$serde_json::private::Number"] {
+            let object = json!({key: "0.5"});
+            assert_eq!(contract(&json!({"type": "number"})).violations(&object).len(), 1, "{key}");
+            for schema in [json!({"const": object}), json!({"enum": [object]})] {
+                assert_eq!(contract(&schema).violations(&object), [], "{schema}");
+                assert_eq!(contract(&schema).violations(&json!(0.5)).len(), 1, "{schema}");
+            }
+            let field = contract(&json!({"properties": {key: {"maxLength": 1}}}));
+            assert_eq!(field.violations(&object)[0].path, format!("/{key}"));
+            // This is an unknown keyword, and not the schema `false`.
+            assert_eq!(contract(&json!({key: "false"})).violations(&json!(1)), [], "{key}");
+            let unique = contract(&json!({"uniqueItems": true}));
+            assert_eq!(unique.violations(&json!([object, 0.5])), [], "{key}");
+        }
+    }
+
+    #[test]
+    fn large_value_gets_fewer_details_but_is_still_rejected() {
+        let name = "n".repeat(100_000);
+        let value = json!({&name: vec![1; 2_000]});
+        let strings = json!({"additionalProperties": {"items": {"type": "string"}}});
+        let first = contract(&strings).violations(&value);
+        assert_eq!(first.len(), 1);
+        assert_eq!(first[0].message, r#"value is not of type "string""#);
+        let summary = contract(&json!({"anyOf": [strings]})).violations(&value);
+        assert!(summary[0].message.contains("too large to list the errors"), "{summary:?}");
+        let numbers = json!({"additionalProperties": {"items": {"type": "number"}}});
+        assert_eq!(contract(&json!({"anyOf": [strings, numbers]})).violations(&value), []);
     }
 
     #[test]

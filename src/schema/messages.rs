@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use jsonschema::ValidationError;
 use jsonschema::error::ValidationErrorKind as Kind;
 use jsonschema::paths::LocationSegment;
+use llm_config_values::json;
 use serde_json::Value;
 
 use crate::{Cause, VIOLATIONS_MAX, Violation, prompt_hints, truncate};
@@ -86,15 +87,21 @@ fn closest_branches<'e>(error: &'e ValidationError<'_>) -> Vec<&'e [ValidationEr
 
 /// Lists all tied branches if each failed a single check on the value itself, as in "a string or
 /// null". Reporting just one of them would suggest that the others are not allowed.
-fn alternatives(error: &ValidationError<'_>, tied: &[&[ValidationError<'_>]]) -> Option<String> {
+fn alternatives<'e>(
+    error: &ValidationError<'_>,
+    tied: &[&'e [ValidationError<'static>]],
+) -> Option<String> {
     if tied.len() < 2 {
         return None;
     }
-    let describe = |branch: &&[ValidationError<'_>]| match branch {
-        [inner] if same_path(inner, error) => Some(message(inner, false)),
+    let only_error = |branch: &&'e [ValidationError<'static>]| match branch {
+        [inner] if same_path(inner, error) => Some(inner),
         _ => None,
     };
-    let messages: Vec<_> = tied.iter().map(describe).collect::<Option<_>>()?;
+    let errors: Vec<_> = tied.iter().map(only_error).collect::<Option<_>>()?;
+    // More messages than this wouldn't survive truncation.
+    let shown = errors.into_iter().take(VIOLATIONS_MAX);
+    let messages: Vec<_> = shown.map(|inner| message(inner, false)).collect();
     Some(format!("no alternative matches: {}", messages.join("; ")))
 }
 
@@ -153,9 +160,7 @@ fn unexpected_fields(fields: &[String], is_prompt_root: bool) -> String {
 /// Formats an `enum` option. Strings are unquoted unless they could be mistaken for another type.
 fn option(option: &Value) -> String {
     match option.as_str() {
-        Some(text) if !text.is_empty() && serde_json::from_str::<Value>(text).is_err() => {
-            text.to_owned()
-        }
+        Some(text) if !text.is_empty() && json::parse(text.as_bytes()).is_err() => text.to_owned(),
         _ => option.to_string(),
     }
 }

@@ -1,4 +1,4 @@
-//! Measures the cost of matching a regular expression, and explains why one fails to compile.
+//! Measures the size of regular expressions and the cost of matching them.
 //!
 //! The regex engine builds DFA states as it reads a string. Most patterns need only a few states,
 //! after which each byte costs one table lookup. A pattern such as `[ab]*a[ab]{200}c` can need a new
@@ -7,88 +7,192 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::sync::OnceLock;
 
 use jsonschema_regex::{Search, search_form, to_rust_regex};
 use regex_automata::Input;
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::NFA;
 
-use crate::document::TooCostly;
+use crate::document::cost::{STEP_BYTES, TooCostly};
+use crate::size::Budget;
 use crate::{truncate, with_path};
 
 /// Size limit for each compiled regex and for its DFA cache.
 pub(crate) const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The DFA cache size that all patterns of a schema share.
+const DFA_CACHES_BYTES_MAX: usize = 24 << 20;
+/// A regex has one DFA cache for searching forward, and up to two for searching backward.
+const DFA_CACHES: usize = 3;
+/// The memory for a pattern, apart from its automata.
+const PATTERN_OVERHEAD_BYTES: usize = 8 << 10;
 /// The unit of work is one visit to an NFA state.
 const WORK_PER_STEP: u64 = 16;
 /// The work to compute a DFA transition, for each NFA state that it leads to.
 const TRANSITION_WORK: u64 = 4;
 /// The approximate cache memory for an empty DFA state, excluding its transitions.
 const STATE_OVERHEAD_BYTES: usize = 45;
+const FIX: &str = "use fewer patterns, or replace repetition counts with `maxLength`";
 
+pub(crate) type PatternId = usize;
+
+/// A pattern as it is written in the schema.
 #[derive(Debug)]
-pub(crate) struct Pattern {
+pub(crate) struct Source {
     /// JSON Pointer into the schema.
     path: String,
-    source: String,
-    /// Built on first use.
-    automaton: OnceLock<Option<Box<Automaton>>>,
+    text: String,
 }
 
-#[derive(Debug)]
-struct Automaton {
-    dfa: DFA,
-    has_word_boundary: bool,
-}
-
-impl Pattern {
-    pub(crate) fn new(path: String, source: String) -> Self {
-        Self { path: truncate(path), source, automaton: OnceLock::new() }
+impl Source {
+    pub(crate) fn new(path: String, text: String) -> Self {
+        Self { path: truncate(path), text }
     }
 
     /// Returns the regex that the validator compiles, or `None` if it only counts characters.
     fn regex(&self) -> Option<String> {
-        let Ok(translated) = to_rust_regex(&self.source) else { return Some(self.source.clone()) };
-        match search_form(&self.source, &translated) {
+        let Ok(translated) = to_rust_regex(&self.text) else { return Some(self.text.clone()) };
+        match search_form(&self.text, &translated) {
             Some(Search::RepeatedClass(_)) => None,
             Some(Search::Collapsed(regex)) => Some(regex),
             None => Some(translated.into_owned()),
         }
     }
 
-    /// Returns the reason that the pattern fails to compile, if it does.
-    pub(crate) fn error(&self) -> Option<String> {
-        use regex_automata::meta::Regex;
-
-        let config = Regex::config().nfa_size_limit(Some(PATTERN_BYTES_MAX));
-        let error = Regex::builder().configure(config).build(&self.regex()?).err()?;
-        let message = if error.size_limit().is_some() {
-            format!(
-                "the compiled pattern exceeds the limit of {} MiB; use smaller repetition counts, or `maxLength`",
-                PATTERN_BYTES_MAX >> 20
-            )
-        } else {
-            // The lines before the last one repeat the pattern.
-            let report = error.source()?.to_string();
-            format!("invalid pattern: {}", report.lines().last()?.trim_start_matches("error: "))
+    /// Estimates the cost of parsing, which has no limit of its own. Time is counted as the number
+    /// of bytes that could be compiled in that time.
+    fn parsing_bytes(&self) -> usize {
+        let count = |parts: &[&str]| -> usize {
+            parts.iter().map(|part| self.text.matches(part).count()).sum()
         };
-        Some(with_path(&self.path, &message))
+        // A Unicode class expands to hundreds of ranges.
+        let unicode_classes = count(&[r"\p", r"\P"]);
+        let mut bytes = unicode_classes * (16 << 10);
+        // Each control escape restarts the parser.
+        bytes += count(&[r"\c"]) * self.text.len() * 16;
+        if self.ignores_case() {
+            // Case folding visits every character of a class, and these can have a million.
+            let is_wide_end = |end: &&str| end.starts_with(|it: char| it == '\\' || !it.is_ascii());
+            let wide_ranges = self.text.split('-').skip(1).filter(is_wide_end).count();
+            bytes += (unicode_classes + wide_ranges + count(&[r"\D", r"\S", r"\W"])) * (1 << 20);
+        }
+        bytes
     }
 
-    fn automaton(&self) -> Option<&Automaton> {
-        let build = || {
-            let dfa = DFA::builder()
-                .configure(
-                    DFA::config().cache_capacity(PATTERN_BYTES_MAX).skip_cache_capacity_check(true),
-                )
-                .thompson(NFA::config().nfa_size_limit(Some(PATTERN_BYTES_MAX)))
-                .build(&with_ascii_boundaries(&self.regex()?))
-                .ok()?;
-            let has_word_boundary = dfa.get_nfa().look_set_any().contains_word();
-            Some(Box::new(Automaton { dfa, has_word_boundary }))
+    fn ignores_case(&self) -> bool {
+        self.text.split("(?").skip(1).any(|group| {
+            group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i')
+        })
+    }
+}
+
+/// The compiled patterns of a schema.
+#[derive(Debug)]
+pub(crate) struct Patterns {
+    /// Indexed by [`PatternId`].
+    all: Vec<Pattern>,
+    /// The size limit for each DFA cache.
+    pub(crate) cache_bytes: usize,
+    /// Describes the first pattern that failed to compile. That is only an error if the validator
+    /// needs a regex for it.
+    pub(crate) error: Option<String>,
+}
+
+#[derive(Debug)]
+struct Pattern {
+    /// The validator compares a string with each alternative of a pattern such as `^(a|b)$`.
+    steps: u64,
+    automaton: Option<Box<Automaton>>,
+}
+
+#[derive(Debug)]
+struct Automaton {
+    dfa: DFA,
+    has_word_boundary: bool,
+    /// Whether the validator's DFA fits in its cache.
+    fits_cache: bool,
+    /// The memory that each thread needs to simulate the NFA.
+    scratch_bytes: usize,
+}
+
+impl Patterns {
+    /// Compiles one pattern after another, and stops as soon as they exceed the budget.
+    pub(crate) fn compile(sources: &[Source], budget: &mut Budget) -> Result<Self, String> {
+        let cache_bytes = PATTERN_BYTES_MAX.min(DFA_CACHES_BYTES_MAX / sources.len().max(1));
+        let mut patterns = Self { all: Vec::new(), cache_bytes, error: None };
+        for source in sources {
+            let automaton = patterns.measure(source, budget);
+            let automaton = automaton.map_err(|reason| with_path(&source.path, &reason))?;
+            let steps = (source.text.len() / STEP_BYTES) as u64;
+            patterns.all.push(Pattern { steps, automaton: automaton.map(Box::new) });
+        }
+        Ok(patterns)
+    }
+
+    /// The validator doesn't expose the size of its regexes, so this builds the same regex first.
+    fn measure(
+        &mut self,
+        source: &Source,
+        budget: &mut Budget,
+    ) -> Result<Option<Automaton>, String> {
+        budget.charge(PATTERN_OVERHEAD_BYTES + source.parsing_bytes(), FIX)?;
+        let Some(regex) = source.regex() else { return Ok(None) };
+        let config = Regex::config()
+            .nfa_size_limit(Some(PATTERN_BYTES_MAX))
+            .hybrid_cache_capacity(self.cache_bytes);
+        let compiled = match Regex::builder().configure(config).build(&regex) {
+            Ok(compiled) => compiled,
+            Err(error) => {
+                self.error.get_or_insert_with(|| with_path(&source.path, &describe(&error)));
+                budget.charge(error.size_limit().unwrap_or(0), FIX)?;
+                return Ok(None);
+            }
         };
-        self.automaton.get_or_init(build).as_deref()
+        budget.charge(compiled.memory_usage(), FIX)?;
+        let automaton = Automaton::build(&regex, &compiled, self.cache_bytes);
+        if let Some(Automaton { dfa, scratch_bytes, .. }) = &automaton {
+            budget.charge(dfa.get_nfa().memory_usage() + scratch_bytes, FIX)?;
+        }
+        Ok(automaton)
+    }
+}
+
+fn describe(error: &regex_automata::meta::BuildError) -> String {
+    if error.size_limit().is_some() {
+        return format!(
+            "the compiled pattern exceeds the limit of {} MiB; use smaller repetition counts, or `maxLength`",
+            PATTERN_BYTES_MAX >> 20
+        );
+    }
+    // The lines before the last one repeat the pattern.
+    let report = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+    let reason = report.lines().last().unwrap_or_default();
+    format!("invalid pattern: {}", reason.trim_start_matches("error: "))
+}
+
+impl Automaton {
+    fn build(regex: &str, compiled: &Regex, cache_bytes: usize) -> Option<Self> {
+        let dfa = DFA::builder()
+            .configure(DFA::config().cache_capacity(cache_bytes).skip_cache_capacity_check(true))
+            .thompson(NFA::config().nfa_size_limit(Some(PATTERN_BYTES_MAX)))
+            .build(&with_ascii_boundaries(regex))
+            .ok()?;
+        let nfa = dfa.get_nfa();
+        let has_word_boundary = nfa.look_set_any().contains_word();
+        // The simulation has two tables, each with a row per state and a column per capture slot.
+        // Each slot also adds a state, which the DFA's own NFA omits.
+        let slots = compiled.group_info().slot_len();
+        let scratch_bytes = 2 * (nfa.states().len() + slots) * (1 + slots) * size_of::<usize>();
+        // The smallest usable cache is less than twice as large as the NFA.
+        let fits_cache = 2 * compiled.memory_usage() <= cache_bytes;
+        Some(Self { dfa, has_word_boundary, fits_cache, scratch_bytes })
+    }
+
+    /// Returns the cache memory for a DFA state that has no NFA states.
+    fn empty_state_bytes(&self) -> usize {
+        let transitions = self.dfa.byte_classes().alphabet_len().next_power_of_two();
+        STATE_OVERHEAD_BYTES + transitions * size_of::<LazyStateID>()
     }
 }
 
@@ -114,9 +218,10 @@ fn with_ascii_boundaries(regex: &str) -> String {
 
 /// Measures all matches for one value. It starts without any DFA states, so the result doesn't
 /// depend on what the node has validated before.
-pub(crate) struct Meter {
+pub(crate) struct Meter<'p> {
+    patterns: &'p Patterns,
     remaining_work: u64,
-    states: HashMap<*const Pattern, States>,
+    states: HashMap<PatternId, States>,
 }
 
 /// The DFA states that have been built for one pattern.
@@ -124,6 +229,8 @@ struct States {
     cache: Cache,
     /// The approximate number of NFA states in each DFA state.
     sizes: HashMap<LazyStateID, u64>,
+    /// The total length of the matched strings, plus one for the end of each.
+    bytes_read: usize,
 }
 
 impl States {
@@ -133,15 +240,14 @@ impl States {
 
     fn compute(
         &mut self,
-        dfa: &DFA,
+        automaton: &Automaton,
         from: LazyStateID,
         byte: u8,
     ) -> Result<LazyStateID, TooCostly> {
         let bytes_before = self.cache.memory_usage();
-        let next = dfa.next_state(&mut self.cache, from, byte).map_err(|_| TooCostly)?;
+        let next = automaton.dfa.next_state(&mut self.cache, from, byte).map_err(|_| TooCostly)?;
         // The library doesn't expose a state's size, but stores about one byte per NFA state.
-        let transitions = dfa.byte_classes().alphabet_len().next_power_of_two();
-        let empty_bytes = STATE_OVERHEAD_BYTES + transitions * size_of::<LazyStateID>();
+        let empty_bytes = automaton.empty_state_bytes();
         if let Some(size) = self.cache.memory_usage().checked_sub(bytes_before + empty_bytes) {
             self.sizes.insert(next, size as u64);
         }
@@ -149,20 +255,39 @@ impl States {
     }
 }
 
-impl Meter {
-    pub(crate) fn new(steps_max: u64) -> Self {
-        Self { remaining_work: steps_max.saturating_mul(WORK_PER_STEP), states: HashMap::new() }
+impl<'p> Meter<'p> {
+    pub(crate) fn new(patterns: &'p Patterns, steps_max: u64) -> Self {
+        let remaining_work = steps_max.saturating_mul(WORK_PER_STEP);
+        Self { patterns, remaining_work, states: HashMap::new() }
+    }
+
+    /// Returns how much the validator's caches can grow if it repeats these matches. It may search
+    /// backward and build other states than the meter did, so assume one new state for each byte.
+    pub(crate) fn retained_bytes(&self) -> usize {
+        let retained = |(id, states): (&PatternId, &States)| {
+            let automaton = self.patterns.all.get(*id)?.automaton.as_ref()?;
+            let state_bytes =
+                automaton.empty_state_bytes() + automaton.dfa.get_nfa().states().len();
+            let cache_bytes = self.patterns.cache_bytes.min(states.bytes_read * state_bytes);
+            Some(automaton.scratch_bytes + DFA_CACHES * cache_bytes)
+        };
+        self.states.iter().filter_map(retained).sum()
     }
 
     /// Returns the steps needed to match `text`, in addition to the steps for reading it.
-    pub(crate) fn steps(&mut self, pattern: &Pattern, text: &str) -> Result<u64, TooCostly> {
-        let Some(Automaton { dfa, has_word_boundary }) = pattern.automaton() else { return Ok(0) };
-        let states = self
-            .states
-            .entry(std::ptr::from_ref(pattern))
-            .or_insert_with(|| States { cache: dfa.create_cache(), sizes: HashMap::new() });
-        // In this case, the regex engine can't use its DFA and visits the NFA states for every byte.
-        let simulates_nfa = *has_word_boundary && !text.is_ascii();
+    pub(crate) fn steps(&mut self, id: PatternId, text: &str) -> Result<u64, TooCostly> {
+        let Some(pattern) = self.patterns.all.get(id) else { return Ok(0) };
+        let Some(automaton) = &pattern.automaton else { return Ok(pattern.steps) };
+        let dfa = &automaton.dfa;
+        let states = self.states.entry(id).or_insert_with(|| States {
+            cache: dfa.create_cache(),
+            sizes: HashMap::new(),
+            bytes_read: 0,
+        });
+        states.bytes_read += text.len() + 1;
+        // In these cases, the regex engine can't use its DFA and visits the NFA states for every byte.
+        let simulates_nfa =
+            !automaton.fits_cache || (automaton.has_word_boundary && !text.is_ascii());
         let start = dfa.start_state_forward(&mut states.cache, &Input::new(text));
         let (mut state, mut work) = (start.map_err(|_| TooCostly)?, 0);
         for byte in text.bytes() {
@@ -172,7 +297,7 @@ impl Meter {
             }
             let mut next = dfa.next_state_untagged(&states.cache, state, byte);
             if next.is_unknown() {
-                next = states.compute(dfa, state, byte)?;
+                next = states.compute(automaton, state, byte)?;
                 work += WORK_PER_STEP + TRANSITION_WORK * states.size(next);
             } else if simulates_nfa {
                 work += states.size(next);
@@ -180,7 +305,7 @@ impl Meter {
             state = next;
         }
         self.remaining_work = self.remaining_work.checked_sub(work).ok_or(TooCostly)?;
-        Ok(work / WORK_PER_STEP)
+        Ok(pattern.steps + work / WORK_PER_STEP)
     }
 }
 
@@ -189,14 +314,14 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::document::Document;
     use crate::{Contract, STEPS_MAX};
 
     const SLOW: &str = "[ab]*a[ab]{200}c";
 
     /// Uses a twentieth of the step limit, so that 50 kB stands for a value of the maximum size.
     fn is_accepted(schema: &Value, value: &Value) -> bool {
-        Document::read(schema).unwrap().cost(value, STEPS_MAX / 20).is_ok()
+        let contract = Contract::read(schema.to_string().as_bytes()).unwrap();
+        contract.cost(value, STEPS_MAX / 20).is_ok()
     }
 
     fn non_repeating(length: usize) -> String {

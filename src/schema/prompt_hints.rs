@@ -6,6 +6,9 @@ use llm_config_values::closest_name;
 
 use crate::VIOLATIONS_MAX;
 
+/// Each unknown name is compared with every parameter, so larger schemas get no suggestion.
+const COMPARED_PARAMS_MAX: usize = 100;
+
 /// Returns a hint for an error. `params` lists the request parameters that the schema defines.
 pub(super) fn hint(error: &ValidationError<'_>, params: &[&str]) -> Option<String> {
     let path: Vec<&str> = error.instance_path().as_str().split('/').skip(1).collect();
@@ -44,6 +47,9 @@ pub(super) fn hint(error: &ValidationError<'_>, params: &[&str]) -> Option<Strin
 fn unknown_params(names: &[String], params: &[&str]) -> Option<String> {
     if names == ["system"] {
         return Some("use a message with the role `system`".to_owned());
+    }
+    if params.len() > COMPARED_PARAMS_MAX {
+        return None;
     }
     let closest = names.iter().take(VIOLATIONS_MAX).filter_map(|name| closest_name(name, params));
     let closest: Vec<_> = closest.filter(|name| !["model", "messages"].contains(name)).collect();

@@ -207,7 +207,7 @@ pub(crate) enum Command {
     /// read the environment, directly or by fallback. The context's default environment is ignored.
     #[command(after_help = clients::EXAMPLES)]
     Clients(Clients),
-    /// Manage the JSON Schemas (draft 2020-12) that validate new values.
+    /// Manage the JSON Schemas (2020-12 or draft-07) that validate new values.
     ///
     /// Pass `PARENT/*` as NS for a schema that covers every namespace below PARENT.
     #[command(subcommand)]

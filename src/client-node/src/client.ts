@@ -295,7 +295,7 @@ export class Client {
     return call(this.#core, api.readRequest(this.#core, ["resolve", namespace], options, api.asResolved));
   }
 
-  /** Sets the JSON Schema (draft 2020-12) used to validate future writes to a key. */
+  /** Sets the JSON Schema (2020-12 or draft-07) used to validate future writes to a key. */
   async putSchema(namespace: string, key: string, schema: unknown, options: WriteOptions = {}): Promise<Schema> {
     const document = { schema: stored(schema, "schema"), ...fieldsOf(options, WRITE) };
     return this.#write("PUT", ["schemas", namespace, key], { document }, options, decode.schema);

@@ -498,7 +498,7 @@ class AsyncClient:
     async def put_schema(
         self, namespace: str, key: str, schema: Any, **write: Unpack[Write]
     ) -> Schema:
-        """Sets the JSON Schema (draft 2020-12) that future values of the key must match."""
+        """Sets the JSON Schema (2020-12 or draft-07) that future values of the key must match."""
         at = ("schemas", namespace, key)
         return await self._run(self._api.write(Schema, "PUT", at, {"schema": schema}, write))
 

@@ -7,7 +7,7 @@ use llm_config_values::template::{self, Problem, Syntax};
 use serde_json::Value;
 
 use super::{Document, Node, NodeId, below};
-use crate::{Cause, Violation};
+use crate::{Cause, VIOLATIONS_MAX, Violation, truncate};
 
 /// Maximum number of references in a value.
 pub const NAMES_MAX: usize = 1_000;
@@ -79,8 +79,8 @@ impl Document {
 
 struct Reader<'d> {
     nodes: &'d [Node],
-    /// Visited schema and value pairs, as in `StepCounter`. Prompts use `None` as the schema, so
-    /// each is parsed only once.
+    /// Visited pairs of a schema and a value's memory address. Prompts use `None` as the schema,
+    /// so each is parsed only once.
     seen: HashSet<(Option<NodeId>, *const Value)>,
     path: String,
     result: Meaning,
@@ -100,32 +100,34 @@ impl Reader<'_> {
             let is_foreign = !problems.is_empty()
                 && Syntax::of_chat(value).is_some_and(|it| it.is_other_language);
             let cause = is_foreign.then_some(Cause::OtherTemplateLanguage);
-            for Problem { path, message } in problems {
-                let path = format!("{}{path}", self.path);
-                self.result.problems.push(Violation { path, message, cause });
+            let room = VIOLATIONS_MAX - self.result.problems.len();
+            for Problem { path, message } in problems.into_iter().take(room) {
+                let path = truncate(format!("{}{path}", self.path));
+                self.result.problems.push(Violation { path, message: truncate(message), cause });
             }
         }
         if let Value::String(text) = value {
             self.add(node, text);
         }
-        for next in &node.in_place {
-            self.visit(*next, value);
+        for next in node.in_place_ids() {
+            self.visit(next, value);
         }
         match value {
-            Value::Object(members) => {
+            Value::Object(members) if node.has_member_schemas() => {
                 for (name, member) in members {
                     self.inside(name, |reader| {
-                        for next in node.surely_of_member(name) {
-                            reader.visit(*next, member);
+                        if let Some(next) = node.surely_of_member(name) {
+                            reader.visit(next, member);
                         }
-                        for next in &node.names {
-                            reader.visit_name(*next, name);
+                        if let Some(next) = node.names {
+                            reader.visit_name(next, name);
                         }
                     });
                 }
             }
             Value::Array(elements) => {
-                for (index, element) in elements.iter().enumerate() {
+                for (index, element) in elements.iter().enumerate().take(node.elements_described())
+                {
                     self.inside(&index.to_string(), |reader| {
                         for next in node.of_element(index) {
                             reader.visit(*next, element);
@@ -141,8 +143,8 @@ impl Reader<'_> {
         let nodes = self.nodes;
         let Some(node) = nodes.get(id) else { return };
         self.add(node, name);
-        for next in &node.in_place {
-            self.visit_name(*next, name);
+        for next in node.in_place_ids() {
+            self.visit_name(next, name);
         }
     }
 

@@ -243,10 +243,7 @@ impl Service {
             self.schema_of(&Address { namespace, key, environment: Environment::Base }).transpose()
         };
         let schema = layers.iter().find_map(schema_in).transpose()?;
-        let contract = schema.map(|schema| self.inner.guards.schemas.contract(&schema));
-        if !contract
-            .is_some_and(|contract| contract.is_ok_and(|contract| contract.takes_fractions()))
-        {
+        if !schema.is_some_and(|schema| self.inner.guards.schemas.takes_fractions(&schema)) {
             return Ok(flag);
         }
         Ok(Flag { value: Some([&number[..], b".0"].concat().into()), ..flag })

@@ -4,8 +4,8 @@
 use std::sync::LazyLock;
 
 use llm_config_domain::Address;
+use llm_config_values::json;
 use llm_config_values::schemas::{MODEL, any_prompt};
-use serde_json::Value;
 
 use super::Contract;
 use crate::Service;
@@ -34,8 +34,8 @@ impl Service {
         if json.len() > ADVISED_BYTES_MAX || !matches!(self.schema_of(address), Ok(None)) {
             return None;
         }
-        let (contract, value) =
-            (CONTRACTS[kind as usize].as_ref()?, serde_json::from_str::<Value>(json).ok()?);
+        let contract = CONTRACTS[kind as usize].as_ref()?;
+        let value = json::parse(json.as_bytes()).ok()?;
         contract.is_quick(&value).map(|_| contract.violations(&value))
     }
 }

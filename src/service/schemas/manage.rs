@@ -13,14 +13,14 @@ use super::requests::{
     DeleteSchemaAnswer, DeleteSchemaRequest, GetSchemaRequest, ListSchemasRequest, PutSchemaAnswer,
     PutSchemaRequest, SchemaAnswer,
 };
-use super::{Contract, Name, too_costly};
+use super::{Contract, Name, unusable};
 use crate::error::{Result, ServiceError, Violation, unexpected};
 use crate::request::cursor::Listing;
 use crate::request::paging::{check_prefix, collect, page_limit};
 use crate::request::{Listed, ReadOptions, Target};
 use crate::{Context, Service};
 
-/// Maximum number of concurrent expensive validations. Each one occupies a CPU core.
+/// Maximum number of concurrent compilations and expensive validations. Each one occupies a CPU core.
 pub(crate) const CONCURRENT_CHECKS_MAX: usize = 2;
 
 impl Service {
@@ -41,35 +41,43 @@ impl Service {
         self.schema_of(&address)
     }
 
-    /// Validates a value and returns its violations and the entries it references.
+    /// Validates a value and returns its violations and the entries it references. A schema that
+    /// fails to compile rejects every value.
     pub(crate) async fn check(
         &self,
         context: &Context,
         schema: &Schema,
         value: Json,
     ) -> Result<(Vec<Violation>, Vec<Name>)> {
-        let contract = self.inner.guards.schemas.contract(schema).map_err(|reason| {
-            ServiceError::internal(format!(
-                "failed to compile the schema for {} in {}: {reason}",
-                schema.key, schema.namespace
-            ))
-        })?;
-        if contract.can_run_inline(&value) {
-            return Ok(judge_and_zeroize(value, |value| contract.judge(value)));
+        let schemas = &self.inner.guards.schemas;
+        if let Some(contract) = schemas.inline_contract(schema, &value) {
+            return Ok(judge_and_zeroize(value, |value| schemas.judge(schema, &contract, value)));
         }
+        let guards = Arc::clone(&self.inner.guards);
+        let schema = schema.clone();
+        let judge = move |value: &Json| match guards.schemas.contract(&schema) {
+            Ok(contract) => guards.schemas.judge(&schema, &contract, value),
+            Err(reason) => (vec![Violation::new("", unusable(&schema, &reason))], Vec::new()),
+        };
+        self.on_schema_thread(context, move || judge_and_zeroize(value, judge)).await
+    }
+
+    /// Runs work that can't be interrupted. It keeps its slot even if the client disconnects.
+    async fn on_schema_thread<T: Send + 'static>(
+        &self,
+        context: &Context,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
         let timed_out = |_| ServiceError::overloaded("schema validation timed out");
         let deadline = context.deadline.into();
         let slot = Arc::clone(&self.inner.checks).acquire_owned();
         let slot = tokio::time::timeout_at(deadline, slot).await.map_err(timed_out)?;
-        let checking = tokio::task::spawn_blocking(move || {
-            let result = judge_and_zeroize(value, |value| match contract.is_quick(value) {
-                Some(_) => contract.judge(value),
-                None => (vec![too_costly()], Vec::new()),
-            });
+        let working = tokio::task::spawn_blocking(move || {
+            let result = work();
             drop(slot);
             result
         });
-        let result = tokio::time::timeout_at(deadline, checking).await.map_err(timed_out)?;
+        let result = tokio::time::timeout_at(deadline, working).await.map_err(timed_out)?;
         result.map_err(|error| ServiceError::internal(format!("schema validation failed: {error}")))
     }
 
@@ -101,11 +109,8 @@ impl Service {
             self.authorize(context, &operation.needs()).await?;
             let is_shared = schemas::is_shared(&key);
             let text = put.schema.bytes();
-            let read = tokio::task::spawn_blocking(move || Contract::read(&text).map(drop)).await;
-            read.map_err(|error| {
-                ServiceError::internal(format!("failed to compile schema: {error}"))
-            })?
-            .map_err(|reason| ServiceError::invalid("schema", reason))?;
+            let compiled = self.on_schema_thread(context, move || Contract::read(&text).map(drop));
+            compiled.await?.map_err(|reason| ServiceError::invalid("schema", reason))?;
             let what = format!("schema for {key} not found in {namespace}");
             let commit = self.execute(context, operation, request.idempotency_key, what).await?;
             self.changed(AuditKind::SchemaPut, &commit);

@@ -2,6 +2,7 @@
 //! performs the validation.
 
 mod advice;
+mod cache;
 pub(crate) mod check;
 pub(crate) mod manage;
 pub(crate) mod references;
@@ -11,7 +12,6 @@ mod routes;
 mod tests;
 
 use std::collections::{BTreeSet, HashMap};
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,14 +19,14 @@ use llm_config_domain::{Key, Namespace, Reader, Schema, StoreError, schemas};
 use llm_config_replica::Op;
 use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
+use serde_json::Value;
 
 pub use advice::BuiltInSchema;
 pub use llm_config_schema::{Contract, Element, Ids, Name, VIOLATIONS_MAX, below, too_costly};
 pub use routes::Routes;
 
-/// Cache limits: the number of schemas and the total size of their source.
-const CACHED_MAX: usize = 1_000;
-const CACHED_BYTES_MAX: usize = 4 << 20;
+use crate::error::Violation;
+use cache::{CACHED_MAX, Cache};
 
 #[derive(Debug, Default)]
 struct Index {
@@ -75,24 +75,19 @@ pub struct Schemas {
     /// The latest schema version in the index, or `None` if the index must be rebuilt.
     indexed_version: Mutex<Option<u64>>,
     generation: AtomicU64,
-    cache: Mutex<CompiledCache>,
-}
-
-#[derive(Debug)]
-struct CompiledCache {
-    /// Keyed by source text, so that tenants with the same schema share one compiled copy.
-    contracts: LruCache<Box<str>, Arc<Contract>>,
-    bytes: usize,
+    cache: Mutex<Cache>,
+    /// Whether each schema version allows fractions. Reads need this, and must not compile a schema.
+    fractions: Mutex<LruCache<u64, bool>>,
 }
 
 impl Default for Schemas {
     fn default() -> Self {
-        let contracts = LruCache::new(NonZeroUsize::new(CACHED_MAX).unwrap_or(NonZeroUsize::MIN));
         Self {
             index: RwLock::new(Ok(Index::default())),
             indexed_version: Mutex::new(None),
             generation: AtomicU64::new(0),
-            cache: Mutex::new(CompiledCache { contracts, bytes: 0 }),
+            cache: Mutex::default(),
+            fractions: Mutex::new(LruCache::new(CACHED_MAX)),
         }
     }
 }
@@ -144,25 +139,55 @@ impl Schemas {
         Ok(index.referencing.get(namespace).into_iter().flatten().cloned().collect())
     }
 
-    /// Returns the compiled schema, compiling and caching it on first use.
+    /// Returns the compiled schema, compiling and caching it on first use, which blocks the thread.
+    /// A schema that an older release stored can fail, because it may be past a limit.
     pub fn contract(&self, schema: &Schema) -> Result<Arc<Contract>, String> {
         let source = schema.schema.as_str();
-        if let Some(contract) = self.cache.lock().contracts.get(source) {
-            return Ok(Arc::clone(contract));
+        if let Some(compiled) = self.cache.lock().get(source) {
+            return compiled;
         }
-        let contract = Arc::new(Contract::read(source.as_bytes())?);
-        let mut cache = self.cache.lock();
-        cache.bytes += source.len();
-        if let Some((evicted, _)) = cache.contracts.push(source.into(), Arc::clone(&contract)) {
-            cache.bytes -= evicted.len();
-        }
-        while cache.bytes > CACHED_BYTES_MAX
-            && let Some((evicted, _)) = cache.contracts.pop_lru()
-        {
-            cache.bytes -= evicted.len();
-        }
-        Ok(contract)
+        let compiled = Contract::read(source.as_bytes()).map(Arc::new);
+        self.cache.lock().insert(source.into(), compiled.clone());
+        compiled
     }
+
+    /// Returns the compiled schema if it is cached, and can validate `value` quickly enough for an
+    /// async runtime thread.
+    fn inline_contract(&self, schema: &Schema, value: &Value) -> Option<Arc<Contract>> {
+        let contract = self.cache.lock().get(schema.schema.as_str())?.ok()?;
+        contract.can_run_inline(value).then_some(contract)
+    }
+
+    /// Validates a value with the compiled form of `schema`, and accounts for its growth.
+    fn judge(
+        &self,
+        schema: &Schema,
+        contract: &Contract,
+        value: &Value,
+    ) -> (Vec<Violation>, Vec<Name>) {
+        let result = contract.judge(value);
+        self.cache.lock().resize(schema.schema.as_str());
+        result
+    }
+
+    /// Returns whether a schema allows non-integer numbers.
+    pub(crate) fn takes_fractions(&self, schema: &Schema) -> bool {
+        if let Some(takes_fractions) = self.fractions.lock().get(&schema.version) {
+            return *takes_fractions;
+        }
+        let takes_fractions = llm_config_schema::takes_fractions(schema.schema.as_bytes());
+        self.fractions.lock().put(schema.version, takes_fractions);
+        takes_fractions
+    }
+}
+
+/// Explains why a stored schema that fails to compile rejects a write.
+fn unusable(schema: &Schema, reason: &str) -> String {
+    let Schema { namespace, key, .. } = schema;
+    format!(
+        "the schema for {key} in {namespace} can't be used, so replace it with `llm-config schema put`, \
+         or remove it with `llm-config schema delete`: {reason}"
+    )
 }
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -184,14 +209,8 @@ pub mod fuzzing {
             Ok(contract) => contract,
             Err(reason) => return assert!(reason.len() <= 1024, "{} bytes", reason.len()),
         };
-        let value = value.to_json();
-        if contract.is_quick(&value).is_some() {
-            let violations = contract.violations(&value);
-            assert!(
-                violations
-                    .iter()
-                    .all(|violation| violation.path.len() + violation.message.len() < 600)
-            );
+        for violation in contract.violations(&value.to_json()) {
+            assert!(violation.path.len() + violation.message.len() < 600);
         }
     }
 }

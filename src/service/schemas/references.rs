@@ -18,8 +18,8 @@ use llm_config_values::json::Tree;
 use parking_lot::Mutex;
 
 use super::check::SchemaCheck;
-use super::{Element, Ids, Name, Routes, VIOLATIONS_MAX};
-use crate::error::{Result, ServiceError, Violation, still_referenced};
+use super::{Element, Ids, Name, Routes, VIOLATIONS_MAX, unusable};
+use crate::error::{Result, Violation, still_referenced};
 use crate::request::paging::each_entry;
 use crate::{Context, Service};
 
@@ -244,8 +244,17 @@ impl Service {
         let mut violations = Vec::new();
         for (scope, schema_key) in schema_keys {
             let Some(schema) = schemas::get(view, scope, schema_key)? else { continue };
-            let contract = self.inner.guards.schemas.contract(&schema);
-            let contract = contract.map_err(ServiceError::internal)?;
+            let contract = match self.inner.guards.schemas.contract(&schema) {
+                Ok(contract) => contract,
+                Err(reason) => {
+                    // Any of the deleted entries could be referenced.
+                    let own_edits = edits.iter().filter(|(at, _)| at.namespace == *namespace);
+                    let first_delete = own_edits.filter_map(|(_, edit)| edit.deleted_by()).min();
+                    let message =
+                        format!("cannot check references: {}", unusable(&schema, &reason));
+                    return Ok(vec![(first_delete.unwrap_or_default(), message)]);
+                }
+            };
             for environment in environments::used_by(view, namespace)? {
                 let is_visible = |address: &Address| {
                     address.namespace == *namespace && environment.reads(address.environment)

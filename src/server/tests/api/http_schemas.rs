@@ -1,5 +1,7 @@
 //! Tests schema management and value validation on every write path.
 
+use llm_config_domain::{Command, JsonValue, Key, Namespace, Operation, PutSchema};
+
 use crate::support::*;
 
 const SCHEMA: &str = "/api/v1/schemas/app/limits";
@@ -53,6 +55,68 @@ async fn manages_schemas() {
     node.get(SCHEMA).await.problem(404, "NOT_FOUND");
     let audit = node.get("/api/v1/audit?type=schema.put").await.expect(200);
     assert_eq!(audit["items"].as_array().map(Vec::len), Some(3), "{audit}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn validates_with_a_draft_7_schema() {
+    let node = single_node().await;
+    let schema = json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "items": [{"$ref": "#/definitions/model"}, {"type": "integer"}],
+        "definitions": {"model": {"x-entry": "model/"}},
+    });
+    node.put(SCHEMA, json!({"schema": schema})).await.expect(201);
+    let model = "/api/v1/configs/app/model%2Fchat";
+    node.put(model, json!({"value": 1})).await.expect(201);
+    for (value, path) in [(json!(["chat", "x"]), "/1"), (json!(["none", 1]), "/0")] {
+        let problem =
+            node.put(ENTRY, json!({"value": value})).await.problem(422, "SCHEMA_VIOLATION");
+        assert_eq!(column(&problem["violations"], "path"), [path]);
+    }
+    node.put(ENTRY, json!({"value": ["chat", 1]})).await.expect(201);
+    node.delete(model).await.problem(422, "SCHEMA_VIOLATION");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_schema_past_the_size_limit_rejects_writes_until_it_is_replaced() {
+    let node = single_node().await;
+    let schema = json!({"type": "number", "x-entry": "model/", "pattern": r"\pL{0}".repeat(3_000)});
+    let problem =
+        node.put(SCHEMA, json!({"schema": schema})).await.problem(400, "INVALID_ARGUMENT");
+    assert!(detail(&problem).contains("the compiled schema exceeds the limit"), "{problem}");
+    // Release 0.6 had no such limit.
+    let store_schema = async || {
+        let put = PutSchema {
+            namespace: Namespace::parse("app").unwrap(),
+            key: Key::parse("limits").unwrap(),
+            schema: JsonValue::parse(schema.to_string().as_bytes()).unwrap(),
+            expected_version: None,
+            comment: String::new(),
+        };
+        let command = Command::new("test", Operation::PutSchema(put));
+        let applied = node.service.replica().propose(command, node.service.deadline(None)).await;
+        applied.unwrap().result.unwrap();
+    };
+    let model = "/api/v1/configs/app/model%2Fchat";
+    for entry in [ENTRY, model] {
+        node.put(entry, json!({"value": 1})).await.expect(201);
+    }
+    store_schema().await;
+
+    assert_eq!(node.get(SCHEMA).await.expect(200)["schema"], schema);
+    assert_eq!(node.get(ENTRY).await.expect(200)["value"], 1);
+    for response in [node.put(ENTRY, json!({"value": 2})).await, node.delete(model).await] {
+        let problem = response.problem(422, "SCHEMA_VIOLATION");
+        for part in ["llm-config schema put", "the compiled schema exceeds the limit"] {
+            assert!(detail(&problem).contains(part), "{problem}");
+        }
+    }
+
+    node.put(SCHEMA, json!({"schema": {"type": "number"}})).await.expect(200);
+    node.put(ENTRY, json!({"value": 2})).await.expect(200);
+    store_schema().await;
+    node.delete(SCHEMA).await.expect(204);
+    node.put(ENTRY, json!({"value": 3})).await.expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

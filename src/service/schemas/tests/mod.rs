@@ -1,4 +1,4 @@
-//! Tests the schema index and the cache of compiled schemas.
+//! Tests the schema index.
 
 use std::cell::Cell;
 
@@ -133,18 +133,4 @@ fn ignores_an_older_view_but_loads_a_snapshot() {
     store.put(3, "true");
     schemas.reload(&store, None);
     assert!(is_indexed(3));
-}
-
-#[test]
-fn cache_stays_within_size_limit() {
-    let (mut store, schemas) = (Store::bootstrapped(), Schemas::default());
-    let filler = "x".repeat(60 << 10);
-    for number in 0..100 {
-        store.put(number, &format!(r#"{{"description":"{number}{filler}"}}"#));
-        schemas.contract(&store.schema(number)).unwrap();
-    }
-    let cache = schemas.cache.lock();
-    assert!(cache.bytes <= CACHED_BYTES_MAX && cache.contracts.len() > 60);
-    let sum: usize = cache.contracts.iter().map(|(source, _)| source.len()).sum();
-    assert_eq!(sum, cache.bytes);
 }
