@@ -307,6 +307,7 @@ export function labeledPrompt(
   const name = key.replace(/^prompt\//, "");
   const attributes = {
     "gen_ai.prompt.name": name,
+    ...(variant && { "gen_ai.prompt.version": variant }),
     "feature_flag.key": key,
     ...(variant && { "feature_flag.result.variant": variant }),
     "feature_flag.set.id": namespace,

@@ -210,6 +210,7 @@ function commands(nodes, directory, { confirmsLoad }) {
     render(variables) {
       const [{ content }] = prompt.request(variables).messages;
       assert.equal(prompt.attributes["feature_flag.result.variant"], prompt.variant);
+      assert.equal(prompt.attributes["gen_ai.prompt.version"], prompt.variant);
       return { text: content, variant: prompt.variant, model: prompt.model };
     },
     renderText: (variables) => ({ text: prompt.text(variables), variant: prompt.variant }),

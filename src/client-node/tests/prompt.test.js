@@ -82,6 +82,7 @@ test("a live config returns a user's prompt with its trace attributes", async ()
   assert.deepEqual([stable.name, stable.variant, candidate.request()], ["greet", "base@1", promptOf("new")]);
   assert.deepEqual(candidate.attributes, {
     "gen_ai.prompt.name": "greet",
+    "gen_ai.prompt.version": "rollout@1",
     "feature_flag.key": "prompt/greet",
     "feature_flag.result.variant": "rollout@1",
     "feature_flag.set.id": "n",

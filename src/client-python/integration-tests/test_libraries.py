@@ -42,6 +42,7 @@ MESSAGES = [
 ]
 ATTRIBUTES = {
     "gen_ai.prompt.name": "support",
+    "gen_ai.prompt.version": "rollout@1",
     "feature_flag.key": "prompt/support",
     "feature_flag.result.variant": "rollout@1",
     "feature_flag.set.id": "shop/assistant",

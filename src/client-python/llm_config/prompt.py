@@ -217,7 +217,7 @@ class Prompt:
             "feature_flag.key": self._key,
             "feature_flag.set.id": self._namespace,
             "feature_flag.provider.name": "llm-config",
-            **({"feature_flag.result.variant": variant} if variant else {}),
+            **({"gen_ai.prompt.version": variant, "feature_flag.result.variant": variant} if variant else {}),
         }
 
     def request(self, /, **values: Any) -> dict[str, Any]:

@@ -336,6 +336,7 @@ class Case:
         prompt = self._prompt
         text = prompt.request(**variables)["messages"][0]["content"]
         assert prompt.attributes["feature_flag.result.variant"] == prompt.variant
+        assert prompt.attributes["gen_ai.prompt.version"] == prompt.variant
         return {"text": text, "variant": prompt.variant, "model": prompt.model}
 
     def render_text(self, variables: dict[str, Any]) -> dict[str, Any]:

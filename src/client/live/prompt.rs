@@ -57,7 +57,10 @@ impl LivePrompt {
             ("feature_flag.set.id", layers.clone()),
             ("feature_flag.provider.name", "llm-config".to_owned()),
         ];
-        attributes.extend(variant.clone().map(|variant| ("feature_flag.result.variant", variant)));
+        if let Some(variant) = &variant {
+            attributes.push(("feature_flag.result.variant", variant.clone()));
+            attributes.push(("gen_ai.prompt.version", variant.clone()));
+        }
         let recorder = Some(Arc::new(recorder));
         Self { name, variant, attributes, recorder, ..Self::detached(template) }
     }

@@ -337,9 +337,9 @@ pub(super) fn render(
     };
     let (mut fields, used) =
         result.map_err(|error| json!({"class": "ParseError", "message": error.to_string()}))?;
-    assert!(
-        used.attributes.contains(&("feature_flag.result.variant", used.variant.clone().unwrap()))
-    );
+    for name in ["feature_flag.result.variant", "gen_ai.prompt.version"] {
+        assert!(used.attributes.contains(&(name, used.variant.clone().unwrap())), "{name}");
+    }
     fields["variant"] = json!(used.variant);
     // In the other SDKs, a prompt that falls back becomes the prompt that was rendered.
     *prompt = Arc::new(used.clone());
