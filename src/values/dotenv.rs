@@ -161,7 +161,7 @@ impl Parser {
         if let Some(definitions) = &mut self.definitions {
             value.text = definitions.add(name, &value.text, &value.dollars)?;
         } else if !value.dollars.is_empty() {
-            value.ambiguity.get_or_insert(Ambiguity::Variable);
+            value.ambiguity = Some(Ambiguity::Variable);
         }
         match ESCAPES.into_iter().find(|escape| escape.0 == name) {
             Some(escape) if comment.trim() == ESCAPE_COMMENT => self.escapes.extend([escape]),

@@ -294,7 +294,7 @@ fn rejects_invalid_env_file_without_quoting_it() {
         workspace.write("s3.env", contents);
         assert!(!workspace.rejects(args, reason).contains("hunter2"));
     }
-    workspace.write("s3.env", b"\xff\xfeA\0=\0");
+    workspace.write("s3.env", b"A=caf\xe9");
     workspace.rejects(args, "UTF-8");
 }
 

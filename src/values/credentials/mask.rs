@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
-use super::shapes::{has_url_password, is_provider_key, is_webhook};
+use super::shapes::{could_contain_key, has_url_password, is_provider_key, is_webhook};
 use super::visit_credentials;
 use crate::json::{MASK, RawValue, Tree};
 
@@ -44,12 +44,12 @@ pub fn mask_credentials(key: &str, values: [Option<&RawValue>; 2]) -> [Option<Bo
 pub(super) fn mask_embedded_keys(tree: &mut Tree, seen: &mut HashMap<String, usize>) -> bool {
     let mut is_masked = false;
     match tree {
-        Tree::Plain(_) => {}
-        Tree::String(text) => {
+        Tree::String(text) if text.contains("://") || could_contain_key(text) => {
             let shown = without_keys(text, seen);
             is_masked = shown != *text;
             *text = shown;
         }
+        Tree::Plain(_) | Tree::String(_) => {}
         Tree::Array(items) => {
             for item in items {
                 is_masked |= mask_embedded_keys(item, seen);

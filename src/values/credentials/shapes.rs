@@ -39,19 +39,17 @@ pub(super) fn has_credential_format(text: &str) -> bool {
     if is_private_key(text) {
         return true;
     }
-    if is_prose(text) {
-        return false;
-    }
     let token = without_scheme(text);
     let is_authorization = token.len() < text.len() && is_random(token);
     // The default in `${NAME:-DEFAULT}` is a literal.
     let default = text.strip_suffix('}').and_then(|rest| rest.rsplit_once(":-"));
-    is_authorization
+    let is_match = is_authorization
         || is_provider_key(token)
         || is_webhook(text)
         || default.is_some_and(|(_, default)| is_provider_key(default))
-        || text.split_whitespace().any(has_url_password)
-        || has_password_parameter(text)
+        || text.contains("://") && text.split_whitespace().any(has_url_password)
+        || text.contains('=') && has_password_parameter(text);
+    is_match && !is_prose(text)
 }
 
 /// Returns true if a value is a placeholder that another tool resolves, or is built from one, such as
@@ -60,6 +58,10 @@ pub(crate) fn is_reference(text: &str) -> bool {
     let text = without_scheme(text.trim());
     if is_placeholder(text) {
         return true;
+    }
+    // Searching for one character is much faster than the searches below.
+    if !text.contains('{') && !text.contains('/') {
+        return false;
     }
     // A random password can contain `${`, but hardly a variable's name after it.
     let has_variable = text.split("${").skip(1).any(|rest| {
@@ -143,12 +145,20 @@ pub(super) fn is_random(text: &str) -> bool {
 
 pub(super) fn is_provider_key(text: &str) -> bool {
     let has_prefix = |list: &str| list.split(' ').any(|prefix| text.starts_with(prefix));
-    is_opaque(text)
-        && (has_prefix(KEY_PREFIXES) || has_prefix(KEY_OR_MODEL_PREFIXES) && is_random(text))
+    text.len() >= KEY_LENGTH_MIN
+        && (has_prefix(KEY_PREFIXES) && is_opaque(text)
+            || has_prefix(KEY_OR_MODEL_PREFIXES) && is_random(text))
+}
+
+/// Returns false if no part of `text` can be a provider's key. This is much faster than masking it.
+pub(super) fn could_contain_key(text: &str) -> bool {
+    let ends_key = |byte: &u8| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_');
+    let mut words = text.as_bytes().split(ends_key);
+    words.any(|word| word.len() >= KEY_LENGTH_MIN && word.iter().any(u8::is_ascii_digit))
 }
 
 pub(super) fn is_webhook(text: &str) -> bool {
-    is_opaque(text) && WEBHOOK_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+    WEBHOOK_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) && is_opaque(text)
 }
 
 /// Returns true for a PEM block or a file that has one, but not for prose about its first line.
