@@ -2,8 +2,8 @@
 
 use anyhow::ensure;
 use llm_config_domain::rollouts::is_same;
-use llm_config_values::rollout::{Rollout, percent};
 use llm_config_values::json::to_raw_value;
+use llm_config_values::rollout::{Rollout, percent};
 
 use crate::document::Entries;
 use crate::warnings::list_keys;

@@ -1,10 +1,22 @@
-//! JSON comparison and formatting that preserves number literals exactly as written.
+//! Reads, compares and formats JSON. There are three representations:
+//!
+//! - [`RawValue`] is validated text, which passes through serde unchanged.
+//! - [`Tree`] preserves number literals and field order, for display and comparison.
+//! - [`parse`] returns a `serde_json::Value`, for schemas, prompts and tokens.
+//!
+//! In all of them, the keys that `serde_json` reserves for itself are ordinary keys.
+
+mod raw;
+mod tokens;
+mod value;
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
 
+pub use self::raw::{RESERVED_KEY, RawValue, to_raw_value};
+use self::tokens::Tokens;
+pub use self::value::{Any, Object, parse};
 use crate::yaml;
 
 /// The placeholder that replaces a secret value in responses.
@@ -13,6 +25,10 @@ pub const MASK: &str = "\"********\"";
 const INDENT: &str = "  ";
 /// The maximum nesting depth. It is higher than the server's limit.
 const DEPTH_MAX: usize = 128;
+/// Indentation can make a deeply nested value 65 times as large. A value is only indented if that adds
+/// at most this many bytes, plus [`INDENTATION_FACTOR`] times its size.
+const INDENTATION_BYTES_FREE: usize = 64 << 10;
+const INDENTATION_FACTOR: usize = 4;
 
 /// A JSON value that preserves number literals and the order of object fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,31 +43,26 @@ pub enum Tree {
 impl Tree {
     /// Parses a raw value. Returns `None` if it is nested too deeply.
     pub fn of(value: &RawValue) -> Option<Self> {
-        Self::with_depth_limit(value, DEPTH_MAX)
+        let mut tokens = Tokens(value.get());
+        Self::read(tokens.next()?, &mut tokens, DEPTH_MAX)
     }
 
-    fn with_depth_limit(value: &RawValue, depth: usize) -> Option<Self> {
-        let (text, depth) = (value.get(), depth.checked_sub(1)?);
-        Some(match text.as_bytes().first()? {
-            b'{' => {
-                let members = serde_json::from_str::<Members>(text).ok()?.0.into_iter();
-                let members = members
-                    .map(|(name, value)| Some((name, Self::with_depth_limit(&value, depth)?)));
-                Self::Object(members.collect::<Option<_>>()?)
-            }
-            b'[' => {
-                let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
-                let items = items.into_iter().map(|item| Self::with_depth_limit(item, depth));
-                Self::Array(items.collect::<Option<_>>()?)
-            }
-            b'"' => Self::String(serde_json::from_str(text).ok()?),
-            _ => Self::Plain(text.to_owned()),
+    /// Reads the value that starts with the token `first`.
+    fn read(first: &str, tokens: &mut Tokens<'_>, depth: usize) -> Option<Self> {
+        let depth = depth.checked_sub(1)?;
+        Some(match first.as_bytes().first()? {
+            b'{' => Self::Object(read_list(tokens, |name, tokens| {
+                Some((tokens::string(name)?, Self::read(tokens.next()?, tokens, depth)?))
+            })?),
+            b'[' => Self::Array(read_list(tokens, |item, tokens| Self::read(item, tokens, depth))?),
+            b'"' => Self::String(tokens::string(first)?),
+            _ => Self::Plain(first.to_owned()),
         })
     }
 
     /// Parses a string. Returns `None` if it is invalid JSON or nested too deeply.
     pub fn parse(json: &str) -> Option<Self> {
-        Self::of(serde_json::from_str(json).ok()?)
+        Self::of(RawValue::parse(json).ok()?)
     }
 
     pub fn as_str(&self) -> Option<&str> {
@@ -79,10 +90,34 @@ impl Tree {
         out
     }
 
+    /// Formats the value with indentation, or on one line if indentation would multiply its size.
     pub fn pretty(&self) -> String {
         let mut out = String::new();
-        self.write(&mut out, Some(0));
+        self.write(&mut out, self.is_indentable().then_some(0));
         out
+    }
+
+    pub(crate) fn is_indentable(&self) -> bool {
+        let (text_bytes, indentation_bytes) = self.measure(0);
+        indentation_bytes <= INDENTATION_BYTES_FREE + INDENTATION_FACTOR * text_bytes
+    }
+
+    /// Estimates the size of the text and of its indentation. YAML also indents the lines of a string.
+    fn measure(&self, depth: usize) -> (usize, usize) {
+        let line_bytes = depth * INDENT.len();
+        let add = |(text, indentation), (name_bytes, child): (usize, &Self)| {
+            let (child_text, child_indentation) = child.measure(depth + 1);
+            (text + name_bytes + child_text + 1, indentation + child_indentation)
+        };
+        let brackets = (2, 2 * line_bytes);
+        match self {
+            Self::Plain(text) => (text.len(), line_bytes),
+            Self::String(text) => (text.len() + 2, text.split('\n').count() * line_bytes),
+            Self::Array(items) => items.iter().map(|item| (0, item)).fold(brackets, add),
+            Self::Object(members) => {
+                members.iter().map(|(name, value)| (name.len() + 3, value)).fold(brackets, add)
+            }
+        }
     }
 
     fn write(&self, out: &mut String, depth: Option<usize>) {
@@ -124,6 +159,23 @@ impl Tree {
             Self::Array(items) => items.iter().any(|item| item.has_char(char)),
             Self::Object(members) => members.iter().any(|(_, value)| value.has_char(char)),
         }
+    }
+}
+
+/// Reads the elements of an array or object, up to its closing bracket.
+fn read_list<T>(
+    tokens: &mut Tokens<'_>,
+    mut read: impl FnMut(&str, &mut Tokens<'_>) -> Option<T>,
+) -> Option<Vec<T>> {
+    // A value can consist of 500,000 nested lists, and spare capacity would triple its size.
+    let mut elements = Vec::with_capacity(1);
+    loop {
+        let first = tokens.next()?;
+        if matches!(first.as_bytes(), [b']' | b'}']) {
+            elements.shrink_to_fit();
+            return Some(elements);
+        }
+        elements.push(read(first, tokens)?);
     }
 }
 
@@ -220,10 +272,18 @@ pub fn same_text(a: &str, b: &str) -> bool {
     if a == b {
         return true;
     }
-    match (Tree::parse(a), Tree::parse(b)) {
-        (Some(a), Some(b)) => a.same(&b),
-        _ => false,
-    }
+    // Plans compare the same large values many times, so this stops at the first difference.
+    let is_same = |(a, b): (&str, &str)| {
+        if a == b {
+            true
+        } else if a.starts_with('"') {
+            tokens::string(a).is_some_and(|text| Some(text) == tokens::string(b))
+        } else {
+            yaml::number(a) == yaml::number(b)
+        }
+    };
+    // If both are valid, neither can be a prefix of the other.
+    Tokens(a).zip(Tokens(b)).all(is_same) && [a, b].iter().all(|json| RawValue::parse(json).is_ok())
 }
 
 #[cfg(test)]
@@ -256,6 +316,10 @@ mod tests {
             ("\"1\"", "1", false),
         ] {
             assert_eq!(same(&raw(a), &raw(b)), equal, "{a} {b}");
+            assert_eq!(Tree::parse(a).unwrap().same(&Tree::parse(b).unwrap()), equal, "{a} {b}");
+        }
+        for invalid in ["", "[1 2]", "[1,2", "[1,2]]", "[1,\"\\", "é"] {
+            assert!(!same_text("[1,2]", invalid), "{invalid}");
         }
     }
 
@@ -266,6 +330,31 @@ mod tests {
                     \"q\\\"\": \"A\\n\"\n  },\n  \"n\": []\n}";
         assert_eq!(pretty(&value), text);
         assert!(same(&value, &raw(text)));
+    }
+
+    #[test]
+    fn tree_ignores_whitespace_and_keeps_reserved_keys() {
+        let text =
+            r#"{"$serde_json::private::RawValue":"[1]","b":[1.0,{},[],"],}",true,{"":null}]}"#;
+        let spaced = r#" { "$serde_json::private::RawValue" : "[1]" ,
+            "b" : [ 1.0 , { } , [ ] , "],}" , true , { "" : null } ] } "#;
+        assert_eq!(Tree::parse(text).unwrap().compact(), text);
+        assert_eq!(Tree::parse(spaced), Tree::parse(text));
+    }
+
+    #[test]
+    fn indentation_never_multiplies_a_large_value() {
+        let nested = |depth: usize, inner: &str| "[".repeat(depth) + inner + &"]".repeat(depth);
+        let digits = "0,".repeat(10_000) + "0";
+        let lines = quoted(&"a\n".repeat(10_000));
+        for json in [nested(63, &digits), nested(63, &lines)] {
+            let tree = Tree::parse(&json).unwrap();
+            assert_eq!(tree.pretty(), json);
+            assert_eq!(yaml::shown(&tree), json + "\n");
+        }
+        for json in [nested(63, "0"), nested(2, &digits)] {
+            assert!(Tree::parse(&json).unwrap().pretty().starts_with("[\n  [\n"));
+        }
     }
 
     #[test]

@@ -14,6 +14,13 @@ pub fn is_prompt(key: &str, value: &Tree) -> bool {
     messages(value).is_some() || key.starts_with(PREFIX) && value.as_str().is_some()
 }
 
+/// Returns false for most values that aren't prompts, without parsing them.
+#[must_use]
+pub fn may_be_prompt(key: &str, json: &str) -> bool {
+    key.starts_with(PREFIX) && json.trim_start().starts_with(['"', '{'])
+        || json.contains("\"messages\"")
+}
+
 /// Returns the messages of a prompt, or `None` if the value is not a prompt.
 #[must_use]
 pub fn messages(value: &Tree) -> Option<&[Tree]> {

@@ -1,7 +1,7 @@
 //! Plain (unquoted) scalars that YAML parsers interpret differently.
 
-use llm_config_values::yaml;
 use llm_config_values::json::RawValue;
+use llm_config_values::yaml;
 
 const WORD: &str = "yes, no, on, off, y and n are read as strings; use true or false for a boolean";
 pub(super) const ZERO: &str =

@@ -22,9 +22,6 @@ pub(super) fn warnings(effect: &Effect, address: &Address) -> Vec<Notice> {
         return Vec::new();
     }
     let key = effect.key.as_str();
-    // Check the raw text first to avoid parsing most values.
-    let may_be_prompt =
-        |json: &str| key.starts_with(variables::PREFIX) || json.contains("\"messages\"");
     let mut added = BTreeSet::new();
     let mut messages = Vec::new();
     for new in spreading_values(effect) {
@@ -34,7 +31,7 @@ pub(super) fn warnings(effect: &Effect, address: &Address) -> Vec<Notice> {
                 "changes from {old_type} to {new_type}; applications that expect {old_type} can't use it"
             ));
         }
-        if may_be_prompt(new)
+        if variables::may_be_prompt(key, new)
             && let Some((current, new)) = Tree::parse(current).zip(Tree::parse(new))
             && variables::is_prompt(key, &new)
         {

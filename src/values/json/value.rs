@@ -74,7 +74,7 @@ impl<'de> Visitor<'de> for AnyVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(1);
         while let Some(Any(item)) = sequence.next_element()? {
             items.push(item);
         }

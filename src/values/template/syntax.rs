@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::text::{find_tag, has_front_matter};
 use super::{is_block_tag, locate, placeholder, substitute_with};
-use crate::variables::PREFIX;
+use crate::variables::{PREFIX, may_be_prompt};
 
 /// The number of characters of a tag that an error quotes.
 const QUOTED_CHARACTERS: usize = 40;
@@ -22,8 +22,7 @@ impl Syntax {
     /// Parses the JSON value of the entry `key`. Returns `None` if it isn't a prompt.
     #[must_use]
     pub fn of(key: &str, json: &str) -> Option<Self> {
-        // Check the raw text first to avoid parsing most values.
-        if !key.starts_with(PREFIX) && !json.contains("\"messages\"") {
+        if !may_be_prompt(key, json) {
             return None;
         }
         let value = crate::json::parse(json.as_bytes()).ok()?;

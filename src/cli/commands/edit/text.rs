@@ -1,6 +1,6 @@
 //! Converts values to and from the text shown in the editor.
 
-use llm_config_values::json::{RawValue, Tree, quoted, self};
+use llm_config_values::json::{self, RawValue, Tree, quoted};
 
 use crate::error::Usage;
 use crate::formats::size::{self, Layout};
