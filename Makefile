@@ -256,7 +256,7 @@ verify-script:
 ##@ Slow tier (nightly, and before a release)
 
 # The stages run one at a time, because most of them are sensitive to load.
-SLOW_STAGES := verify-docs deny root-test compat-older-test console-test sim-short count-test test-monitoring-short \
+SLOW_STAGES := verify-docs deny root-test costly-test compat-older-test console-test sim-short count-test test-monitoring-short \
 	integrations-test kubernetes-test debian-test docker-test-short kubernetes-e2e-short jepsen-replace guarded-test upgrade-test
 .PHONY: slow-test
 slow-test: test-build ## run all of the following stages (requires root and Docker)
@@ -274,6 +274,10 @@ deny: ## check licenses, sources, banned crates and known advisories with cargo-
 root-test: test-build ## run the Rust tests that `make test` skips (requires root)
 	@unshare --mount true 2>/dev/null || { echo "error: cannot mount file systems on this host; run as root" >&2; exit 1; }
 	@$(NEXTEST) run --locked --workspace --run-ignored only
+
+.PHONY: costly-test
+costly-test: test-build ## send the largest and costliest legal input to every route, under caps on memory and CPU time
+	@COSTLY_FULL_SIZE=1 $(NEXTEST) run --locked --workspace --test e2e --no-capture process::costly::
 
 .PHONY: compat-older-test
 compat-older-test: test-build ## run the compatibility suites of the releases before the last one

@@ -11,6 +11,7 @@ mod cli_args;
 mod clients;
 mod cluster;
 mod cluster_identity;
+mod costly;
 mod data_dirs;
 mod dev;
 mod diagnostics;

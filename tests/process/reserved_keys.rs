@@ -11,15 +11,19 @@ const VALUES: [&str; 3] = [
 #[test]
 fn schema_judges_what_applications_receive() {
     let cluster = Cluster::started(1);
-    succeed(cluster.cli().args(["schema", "put", "app", "number", r#"{"type":"number"}"#]));
+    let put_schema = |key: &str, schema: &str| {
+        let file = cluster.dir.path().join("schema.json");
+        std::fs::write(&file, schema).unwrap();
+        succeed(cluster.cli().args(["schema", "put", "app", key]).arg(file));
+    };
+    put_schema("number", r#"{"type":"number"}"#);
     for (index, value) in VALUES.into_iter().enumerate() {
         let (code, _, error) = finish(cluster.cli().args(["set", "app", "number", value]));
         assert_ne!(code, Some(0), "{value}");
-        assert_contains(&error, "number");
+        assert_contains(&error, "SCHEMA_VIOLATION");
 
         let key = index.to_string();
-        let schema = format!(r#"{{"type":"object","const":{value}}}"#);
-        succeed(cluster.cli().args(["schema", "put", "app", &key, &schema]));
+        put_schema(&key, &format!(r#"{{"type":"object","const":{value}}}"#));
         succeed(cluster.cli().args(["set", "app", &key, value]));
     }
     succeed(cluster.cli().args(["check", "app"]));
@@ -28,7 +32,6 @@ fn schema_judges_what_applications_receive() {
 #[test]
 fn values_are_stored_and_served_unchanged() {
     let mut cluster = Cluster::started(1);
-    let files = tempfile::tempdir().unwrap();
     for (index, value) in VALUES.into_iter().enumerate() {
         let key = index.to_string();
         succeed(cluster.cli().args(["set", "app", &key, "1"]));
@@ -40,7 +43,7 @@ fn values_are_stored_and_served_unchanged() {
     for index in 0..VALUES.len() {
         succeed(cluster.cli().args(["rollout", "promote", "app", &index.to_string()]));
     }
-    let file = files.path().join("app.json");
+    let file = cluster.dir.path().join("app.json");
     std::fs::write(&file, succeed(cluster.cli().args(["export", "app"]))).unwrap();
     succeed(cluster.cli().args(["import", "copy"]).arg(&file));
 

@@ -38,9 +38,20 @@ pub fn http_with(
     headers: &[&str],
     body: Option<&str>,
 ) -> Option<Reply> {
+    http_within(Duration::from_secs(15), address, method, path, headers, body)
+}
+
+pub fn http_within(
+    timeout: Duration,
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[&str],
+    body: Option<&str>,
+) -> Option<Reply> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(15))).ok()?;
-    stream.set_write_timeout(Some(Duration::from_secs(15))).ok()?;
+    stream.set_read_timeout(Some(timeout)).ok()?;
+    stream.set_write_timeout(Some(timeout)).ok()?;
     let body = body.unwrap_or_default();
     let headers: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
     let request = format!(

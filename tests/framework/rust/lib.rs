@@ -20,6 +20,6 @@ pub use assert::{assert_contains, has, wait_for, wait_until};
 pub use binaries::{ROOT, cli_path, example_path, server_path};
 pub use clock::Clock;
 pub use cluster::Cluster;
-pub use http::{Reply, http, http_with};
+pub use http::{Reply, http, http_with, http_within};
 pub use node::{Node, write_master_key};
 pub use process::{Process, cli, command, finish, run, server, signal, succeed};
