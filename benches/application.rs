@@ -21,11 +21,13 @@ use crate::values::{NUMBERED_BYTES_MIN, number_in, numbered};
 pub const PROMPTS: Scale = Scale { value_bytes: 5000, keys: 400, seconds: 0, warmup: 0, seed: 0 };
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
+#[expect(clippy::disallowed_types, reason = "this is the type that an application has")]
+type RawValue = serde_json::value::RawValue;
+
 #[derive(Debug, Deserialize)]
 pub struct Settings {
     #[serde(rename = "key-0")]
-    #[expect(clippy::disallowed_types, reason = "this is the type that an application has")]
-    number: Box<serde_json::value::RawValue>,
+    number: Box<RawValue>,
 }
 
 pub enum Application {

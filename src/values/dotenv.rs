@@ -50,6 +50,8 @@ pub enum Ambiguity {
     Backtick,
     /// A `#` without a space before it, which is kept. Node's dotenv starts a comment there.
     Hash,
+    /// `\\` in single quotes, which is kept. python-dotenv reads it as one backslash.
+    QuotedBackslashes,
 }
 
 impl Ambiguity {
@@ -66,6 +68,9 @@ impl Ambiguity {
             }
             Self::Backtick => {
                 "only some .env parsers read a backtick as a quote; use single or double quotes"
+            }
+            Self::QuotedBackslashes => {
+                "only some .env parsers read `\\\\` in single quotes as one backslash; use double quotes, and write each backslash as `\\\\`"
             }
             Self::Hash => {
                 "only some .env parsers start a comment at a `#` without a space before it; quote the value, or add the space"
@@ -184,7 +189,8 @@ impl Parser {
         let trimmed = text.trim_start_matches([' ', '\t']);
         if let Some(quoted) = trimmed.strip_prefix('\'') {
             let (inner, rest) = quoted.split_once('\'').ok_or(UNTERMINATED)?;
-            return Ok((literal(inner, None), rest));
+            let ambiguity = inner.contains(r"\\").then_some(Ambiguity::QuotedBackslashes);
+            return Ok((literal(inner, ambiguity), rest));
         }
         if let Some(quoted) = trimmed.strip_prefix('"') {
             return self.double_quoted(quoted).ok_or(UNTERMINATED);
@@ -286,7 +292,7 @@ mod tests {
 
     #[test]
     fn reports_the_values_that_parsers_disagree_about() {
-        use Ambiguity::{Backtick, DoubleDollar, EscapedDollar, Hash};
+        use Ambiguity::{Backtick, DoubleDollar, EscapedDollar, Hash, QuotedBackslashes};
         for (text, literal, expanded, ambiguity) in [
             (r"pa\$USER", r"pa\$USER", "pa$USER", Some(EscapedDollar)),
             ("`it's \"x\" #1` # why", "it's \"x\" #1", "it's \"x\" #1", Some(Backtick)),
@@ -294,6 +300,7 @@ mod tests {
             ("\"pa$$\"", "pa$$", "pa$$", Some(DoubleDollar)),
             ("pa#ss # why", "pa#ss", "pa#ss", Some(Hash)),
             ("#ss", "#ss", "#ss", Some(Hash)),
+            (r"'a\\b'", r"a\\b", r"a\\b", Some(QuotedBackslashes)),
             (" # why", "", "", None),
             ("a\t# why # not", "a", "a", None),
             ("`a", "`a", "`a", None),

@@ -37,7 +37,7 @@ pub enum Problem {
     Length,
     /// A tag outside YAML's core schema, with its name if that is safe to show.
     #[error(
-        "unsupported YAML tag{}; write the value itself, and quote it if it starts with `!`",
+        "unsupported YAML tag{}; remove the line, or write the actual value and quote it if it starts with `!`",
         .0.as_ref().map(|name| format!(" {name}")).unwrap_or_default()
     )]
     Tag(Option<String>),

@@ -18,7 +18,7 @@ fn import_warns_about_plaintext_credentials_and_corrupt_values() {
     let cli = Cli::start();
     let result = import(&cli, ".env", "ANTHROPIC_API_KEY=sk-SECRET\nMAX_TOKENS=7\n").omits("sk-");
     result
-        .exits(0, "\"ANTHROPIC_API_KEY\"; rotate them and import them with --secret")
+        .exits(0, "\"ANTHROPIC_API_KEY\"; rotate them and import them with --detect-secrets")
         .omits("MAX_TOKENS");
     cli.ok("import .env --namespace n --secret").omits("ANTHROPIC_API_KEY");
 

@@ -15,7 +15,7 @@ const WEBHOOK_PREFIXES: [&str; 2] =
 const REFERENCE_PREFIXES: &str = "env: env/ op:// vault: ref+ arn:aws:secretsmanager: arn:aws:ssm: \
     @Microsoft.KeyVault(";
 /// The delimiters around a variable in shells, templates and configuration libraries.
-const REFERENCE_DELIMITERS: [(&str, &str); 8] = [
+const REFERENCE_DELIMITERS: [(&str, &str); 10] = [
     ("${", "}"),
     ("{{", "}}"),
     ("{env:", "}"),
@@ -24,6 +24,8 @@ const REFERENCE_DELIMITERS: [(&str, &str); 8] = [
     ("%(", ")s"),
     ("%env(", ")%"),
     ("<%=", "%>"),
+    ("@format {", "}"),
+    ("ENC[", "]"),
 ];
 const KEY_FILE_EXTENSIONS: [&str; 5] = [".json", ".pem", ".key", ".crt", ".p12"];
 
@@ -56,7 +58,7 @@ pub(super) fn has_credential_format(text: &str) -> bool {
 /// `${OPENAI_API_KEY}` or `postgres://app:${DB_PASSWORD}@db`.
 pub(crate) fn is_reference(text: &str) -> bool {
     let text = without_scheme(text.trim());
-    if is_placeholder(text) {
+    if is_placeholder(text) || is_stand_in(text) {
         return true;
     }
     // Searching for one character is much faster than the searches below.
@@ -86,6 +88,18 @@ fn is_placeholder(text: &str) -> bool {
         || text.starts_with(VARIABLE)
         || has_prefix && !text.contains(char::is_whitespace)
         || text.strip_prefix('$').or(windows_name).is_some_and(is_variable)
+}
+
+/// Returns true for what users write in place of a key: `<your-api-key>`, or what remains of the YAML
+/// `!ENV OPENAI_API_KEY` after they have quoted it or removed its tag.
+fn is_stand_in(text: &str) -> bool {
+    if let Some(hint) = text.strip_prefix('<').and_then(|rest| rest.strip_suffix('>')) {
+        return hint.chars().all(|char| char.is_ascii_alphabetic() || " -_".contains(char));
+    }
+    match text.split_once(' ') {
+        Some((tag, name)) => tag.starts_with('!') && is_variable(name),
+        None => text.ends_with("_API_KEY") && is_variable(text),
+    }
 }
 
 /// Returns true for a conventional variable name. `A1B2` is more likely a part of a password.

@@ -117,7 +117,6 @@ pub(super) fn warn_about_plaintext(
     let keys: Vec<_> = keys.filter(|key| !secrets.contains(*key)).collect();
     if !keys.is_empty() {
         say!("{}", plaintext_warning(&keys));
-        say!("hint: --detect-secrets encrypts only the credentials");
     }
 }
 
@@ -125,7 +124,7 @@ pub(super) fn warn_about_plaintext(
 fn plaintext_warning(keys: &[&str]) -> String {
     format!(
         "warning: these credentials are stored in plaintext and visible to anyone with read \
-         access, including in the history: {}; rotate them and import them with --secret",
+         access, including in the history: {}; rotate them and import them with --detect-secrets",
         list(keys.iter().copied())
     )
 }
@@ -138,6 +137,9 @@ mod tests {
     fn plaintext_warning_says_how_to_recover() {
         let warning = plaintext_warning(&["OPENAI_API_KEY"]);
         assert!(warning.contains("\"OPENAI_API_KEY\""), "{warning}");
-        assert!(warning.ends_with("rotate them and import them with --secret"), "{warning}");
+        assert!(
+            warning.ends_with("rotate them and import them with --detect-secrets"),
+            "{warning}"
+        );
     }
 }
