@@ -94,7 +94,11 @@ impl NamespaceSizes {
         for environment in query::counts(state, namespace)?.into_keys() {
             let mut writes = Vec::new();
             let add = |entry| writes.push(self.stored(&entry));
-            query::entries_where(state, namespace, environment, |_| true, add)?;
+            // One unreadable record must not block all writes to its namespace. No application can
+            // load the environment from this node anyway, and `apply` stops the node if it needs the record.
+            if let Err(error) = query::entries_where(state, namespace, environment, |_| true, add) {
+                tracing::error!(%namespace, %environment, %error, "failed to measure the namespace");
+            }
             ledger.record(writes);
         }
         {
