@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use llm_config_domain::limits::{TXN_COMPARES_MAX, TXN_OPS_MAX};
+use llm_config_domain::limits;
 use llm_config_proto::FILE_DESCRIPTOR_SET;
 use llm_config_service::error::{Result, ServiceError};
 use prost::Message as _;
@@ -15,7 +15,7 @@ use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
 /// Twice as many as in the largest transaction, where each operation consists of two messages.
-const MESSAGES_MAX: usize = 2 * (TXN_COMPARES_MAX + 4 * TXN_OPS_MAX);
+const MESSAGES_MAX: usize = 2 * (limits::TXN_COMPARES_MAX + 4 * limits::TXN_OPS_MAX);
 
 static TYPES: LazyLock<Types> = LazyLock::new(Types::read);
 
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn accepts_the_largest_transaction() {
-        assert!(check(TXN, &txn(TXN_COMPARES_MAX, TXN_OPS_MAX)).is_ok());
+        assert!(check(TXN, &txn(limits::TXN_COMPARES_MAX, limits::TXN_OPS_MAX)).is_ok());
     }
 
     #[test]

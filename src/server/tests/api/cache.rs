@@ -41,8 +41,9 @@ async fn resolve_is_cached_until_any_layer_changes() {
             let response = cached(&node, RESOLVE, 200).await;
             assert_eq!(response["values"]["model"], json!([namespace, env]));
         }
-        let [reads, ..] = counts(&node);
+        // The first write to a namespace measures its size, which counts as a read.
         node.create("other/key", "base", json!(1)).await;
+        let [reads, ..] = counts(&node);
         assert_eq!(node.get(RESOLVE).await.expect(200)["revision"], 5);
         assert_eq!(counts(&node)[0], reads, "another namespace doesn't invalidate the response");
 
