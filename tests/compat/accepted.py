@@ -240,6 +240,13 @@ ACCEPTED: dict[str, list[Difference]] = {
         Failure(f"ce19740c current {sdk}: *secrets that are not listed are never fetched*", "secret missing is listed")
         for sdk in ("python", "node", "rust")
     ],
+    "A prompt's attributes were missing `gen_ai.prompt.version`, which OpenTelemetry requires.": [
+        Failure(
+            f"{commit} current node: a live config returns a user's prompt with its trace attributes",
+            "+   'gen_ai.prompt.version': '",
+        )
+        for commit in ("9a9eae1d", "3cb22cb2", "ce19740c")
+    ],
 }
 
 
