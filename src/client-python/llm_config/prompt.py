@@ -217,7 +217,11 @@ class Prompt:
             "feature_flag.key": self._key,
             "feature_flag.set.id": self._namespace,
             "feature_flag.provider.name": "llm-config",
-            **({"gen_ai.prompt.version": variant, "feature_flag.result.variant": variant} if variant else {}),
+            **(
+                {"gen_ai.prompt.version": variant, "feature_flag.result.variant": variant}
+                if variant
+                else {}
+            ),
         }
 
     def request(self, /, **values: Any) -> dict[str, Any]:
