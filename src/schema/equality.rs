@@ -4,7 +4,7 @@
 //! items such as `[[], [[]]]` and `[[[]], []]`. One value has room for a billion such pairs.
 //!
 //! With its own `const`, the library also searches the branches of `anyOf` and `oneOf` for a field
-//! that tells them apart. That search follows every route through `allOf`, in exponential time.
+//! that distinguishes them. That search follows every route through `allOf`, in exponential time.
 //! Replacing the keyword is the only way to turn it off.
 
 use std::collections::HashSet;

@@ -22,7 +22,7 @@ mod size;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use jsonschema::error::ValidationErrorKind as Kind;
-use jsonschema::{PatternOptions, ValidationError, Validator};
+use jsonschema::{Draft, PatternOptions, ValidationError, Validator};
 use llm_config_values::json;
 use serde_json::Value;
 
@@ -104,13 +104,15 @@ impl Contract {
     }
 
     fn compile(text: &[u8]) -> Result<Self, String> {
-        let schema = json::parse(text).map_err(|error| error.to_string())?;
+        let mut schema = json::parse(text).map_err(|error| error.to_string())?;
         if !(schema.is_object() || schema.is_boolean()) {
             return Err("must be an object or a boolean".into());
         }
         let mut budget = Budget::default();
-        let document = Document::read(&schema, &mut budget)?;
-        let patterns = Patterns::compile(&document.patterns, &mut budget)?;
+        let mut document = Document::read(&schema, &mut budget)?;
+        let sources = std::mem::take(&mut document.patterns);
+        let patterns = Patterns::compile(&sources, &mut budget)?;
+        patterns.prevent_backward_search(sources, &mut schema);
         let validator = build_validator(&schema, &document, &patterns)?;
         Ok(Self { validator, document, patterns, bytes: budget.used().into() })
     }
@@ -222,7 +224,14 @@ fn build_validator(
             return reason.clone();
         }
         let path = truncate(error.instance_path().to_string());
-        with_path(&path, &truncate(error.masked().to_string()))
+        let reason = with_path(&path, &truncate(error.masked().to_string()));
+        let is_tuple = path.ends_with("/items") && error.instance().is_array();
+        if is_tuple && document.draft != Draft::Draft7 {
+            return format!(
+                "{reason}; use `prefixItems` for a tuple, or set `$schema` to draft-07"
+            );
+        }
+        reason
     })
 }
 
@@ -341,6 +350,7 @@ mod tests {
             (json!(1), "must be an object"),
             (json!({"type": "text"}), "/type"),
             (json!({"properties": {"a": {"minimum": "x"}}}), "/properties/a/minimum"),
+            (json!({"items": [{}]}), "use `prefixItems` for a tuple"),
             (json!({"pattern": "("}), "pattern"),
             (json!({"pattern": "(?=a)"}), "pattern"),
             (json!({"pattern": "(a{1000}){1000}"}), "pattern"),

@@ -11,7 +11,7 @@ use jsonschema::paths::LocationSegment;
 use llm_config_values::json;
 use serde_json::Value;
 
-use crate::{Cause, VIOLATIONS_MAX, Violation, prompt_hints, truncate};
+use crate::{Cause, VIOLATIONS_MAX, Violation, pattern, prompt_hints, truncate};
 
 /// Common chat completion parameters, which users tend to put at the top level of a prompt.
 pub(super) const REQUEST_PARAMS: [&str; 16] = [
@@ -140,7 +140,7 @@ fn message(error: &ValidationError<'_>, is_prompt_root: bool) -> String {
         Kind::OneOfMultipleValid { .. } => {
             format!("{} matches several alternatives, but must match exactly one", subject())
         }
-        _ => error.masked().to_string(),
+        _ => pattern::as_written(&error.masked().to_string()),
     }
 }
 

@@ -4,6 +4,11 @@
 //! after which each byte costs one table lookup. A pattern such as `[ab]*a[ab]{200}c` can need a new
 //! state for every byte, which is a thousand times slower. The size of a pattern doesn't predict
 //! this, so [`Meter`] runs the same automaton on the string and charges for the states it builds.
+//!
+//! The meter reads forward. Unless a pattern starts with `^`, the engine may read backward instead,
+//! and build entirely different states. [`FORWARD_ONLY`] prevents that for the `pattern` keyword. The
+//! keys of `patternProperties` can't be changed, because a `$ref` can point through them, so the meter
+//! charges their worst case.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -14,6 +19,7 @@ use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::NFA;
+use serde_json::Value;
 
 use crate::document::cost::{STEP_BYTES, TooCostly};
 use crate::size::Budget;
@@ -34,6 +40,9 @@ const TRANSITION_WORK: u64 = 4;
 /// The approximate cache memory for an empty DFA state, excluding its transitions.
 const STATE_OVERHEAD_BYTES: usize = 45;
 const FIX: &str = "use fewer patterns, or replace repetition counts with `maxLength`";
+/// An alternative that never matches. The engine only searches backward from an anchor or a literal
+/// that all alternatives share, and this one has neither.
+const FORWARD_ONLY: &str = ".^|";
 
 pub(crate) type PatternId = usize;
 
@@ -43,11 +52,30 @@ pub(crate) struct Source {
     /// JSON Pointer into the schema.
     path: String,
     text: String,
+    subject: Subject,
+    /// JSON Pointers to the `pattern` keywords that have this text.
+    keywords: Vec<String>,
+}
+
+/// What a pattern is matched against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Subject {
+    /// The string under a `pattern` keyword.
+    String,
+    /// The field names under `patternProperties`.
+    FieldName,
 }
 
 impl Source {
-    pub(crate) fn new(path: String, text: String) -> Self {
-        Self { path: truncate(path), text }
+    pub(crate) fn new(path: &str, text: &str, subject: Subject) -> Self {
+        let path = truncate(path.to_owned());
+        Self { path, text: text.to_owned(), subject, keywords: Vec::new() }
+    }
+
+    pub(crate) fn add_use(&mut self, path: String) {
+        if self.subject == Subject::String {
+            self.keywords.push(path);
+        }
     }
 
     /// Returns the regex that the validator compiles, or `None` if it only counts characters.
@@ -60,7 +88,7 @@ impl Source {
         }
     }
 
-    /// Estimates the cost of parsing, which has no limit of its own. Time is counted as the number
+    /// Estimates the cost of parsing, which the library doesn't limit. Time is counted as the number
     /// of bytes that could be compiled in that time.
     fn parsing_bytes(&self) -> usize {
         let count = |parts: &[&str]| -> usize {
@@ -103,6 +131,7 @@ pub(crate) struct Patterns {
 struct Pattern {
     /// The validator compares a string with each alternative of a pattern such as `^(a|b)$`.
     steps: u64,
+    subject: Subject,
     automaton: Option<Box<Automaton>>,
 }
 
@@ -125,9 +154,24 @@ impl Patterns {
             let automaton = patterns.measure(source, budget);
             let automaton = automaton.map_err(|reason| with_path(&source.path, &reason))?;
             let steps = (source.text.len() / STEP_BYTES) as u64;
-            patterns.all.push(Pattern { steps, automaton: automaton.map(Box::new) });
+            let automaton = automaton.map(Box::new);
+            patterns.all.push(Pattern { steps, subject: source.subject, automaton });
         }
         Ok(patterns)
+    }
+
+    /// Rewrites the `pattern` keywords of `schema`, so that the validator searches as the meter does.
+    pub(crate) fn prevent_backward_search(&self, sources: Vec<Source>, schema: &mut Value) {
+        for (pattern, source) in self.all.iter().zip(sources) {
+            if pattern.automaton.as_ref().is_none_or(|automaton| automaton.is_anchored()) {
+                continue;
+            }
+            for pointer in &source.keywords {
+                if let Some(Value::String(text)) = schema.pointer_mut(pointer) {
+                    text.insert_str(0, FORWARD_ONLY);
+                }
+            }
+        }
     }
 
     /// The validator doesn't expose the size of its regexes, so this builds the same regex first.
@@ -156,6 +200,11 @@ impl Patterns {
         }
         Ok(automaton)
     }
+}
+
+/// Restores the patterns that an error message quotes.
+pub(crate) fn as_written(message: &str) -> String {
+    message.replace(&format!("\"{FORWARD_ONLY}"), "\"")
 }
 
 fn describe(error: &regex_automata::meta::BuildError) -> String {
@@ -187,6 +236,10 @@ impl Automaton {
         // The smallest usable cache is less than twice as large as the NFA.
         let fits_cache = 2 * compiled.memory_usage() <= cache_bytes;
         Some(Self { dfa, has_word_boundary, fits_cache, scratch_bytes })
+    }
+
+    fn is_anchored(&self) -> bool {
+        self.dfa.get_nfa().is_always_start_anchored()
     }
 
     /// Returns the cache memory for a DFA state that has no NFA states.
@@ -289,7 +342,12 @@ impl<'p> Meter<'p> {
         let simulates_nfa =
             !automaton.fits_cache || (automaton.has_word_boundary && !text.is_ascii());
         let start = dfa.start_state_forward(&mut states.cache, &Input::new(text));
-        let (mut state, mut work) = (start.map_err(|_| TooCostly)?, 0);
+        let mut state = start.map_err(|_| TooCostly)?;
+        let mut work = 0;
+        if pattern.subject == Subject::FieldName && !automaton.is_anchored() {
+            // At worst, a backward search visits every NFA state for every byte.
+            work += (dfa.get_nfa().states().len() * text.len()) as u64;
+        }
         for byte in text.bytes() {
             // A tagged state means that the pattern has matched, or can no longer match.
             if state.is_tagged() || work > self.remaining_work {
@@ -314,7 +372,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{Contract, STEPS_MAX};
+    use crate::{Contract, STEPS_MAX, Violation};
 
     const SLOW: &str = "[ab]*a[ab]{200}c";
 
@@ -341,6 +399,32 @@ mod tests {
             assert!(!is_accepted(&schema, &value), "{schema}");
         }
         assert!(is_accepted(&json!({"pattern": SLOW}), &json!(non_repeating(500))));
+    }
+
+    #[test]
+    fn charges_worst_case_for_unanchored_name_pattern() {
+        let value = json!({non_repeating(50_000): 1});
+        assert!(!is_accepted(&json!({"patternProperties": {"c[ab]{200}a[ab]*$": true}}), &value));
+        assert!(is_accepted(&json!({"patternProperties": {"^c[ab]{200}a[ab]*$": true}}), &value));
+        assert!(is_accepted(&json!({"patternProperties": {".+": true}}), &value));
+    }
+
+    #[test]
+    fn forward_search_has_the_same_results_and_messages() {
+        for (pattern, matching, other) in [
+            (r"\.json$", "a.json", "a.json\n"),
+            ("^a|b$", "cb", "ca"),
+            ("(?m)^b", "a\nb", "\nab"),
+            ("a{2,9}@", "baaa@", "a@"),
+        ] {
+            let schema = json!({"items": {"pattern": pattern}, "contains": {"pattern": pattern}});
+            let contract = Contract::read(schema.to_string().as_bytes()).unwrap();
+            let violations = contract.violations(&json!([matching, other]));
+            assert_eq!(
+                violations,
+                [Violation::new("/1", format!("value does not match \"{pattern}\""))]
+            );
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ impl Budget {
         self.used
     }
 
-    /// `fix` tells the user how to make this part of the schema smaller.
+    /// `fix` explains how to make this part of the schema smaller.
     pub(crate) fn charge(&mut self, bytes: usize, fix: &str) -> Result<(), String> {
         self.used = self.used.saturating_add(bytes);
         if self.used > COMPILED_BYTES_MAX {

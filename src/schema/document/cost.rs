@@ -310,7 +310,8 @@ mod tests {
         assert_eq!(cost(&schema, &json!({"c": [1, 2, 3]})).unwrap(), small);
         let single = cost(&schema, &json!({"a": 1})).unwrap();
         assert!(single > small);
-        let (few, many) = (json!({"b": vec![1; 10]}), json!({"b": vec![1; 1000]}));
+        let few = json!({"b": vec![1; 10]});
+        let many = json!({"b": vec![1; 1000]});
         assert!(cost(&schema, &many).unwrap() > 50 * cost(&schema, &few).unwrap());
     }
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::cost::STEP_BYTES;
 use super::{Document, Link, Node, NodeId, below};
-use crate::pattern::{PatternId, Source};
+use crate::pattern::{PatternId, Source, Subject};
 use crate::size::{Budget, Size, heap_bytes};
 use crate::{truncate, with_path};
 
@@ -65,7 +65,7 @@ pub(super) struct Parser<'s> {
     ids: HashMap<String, NodeId>,
     queue: VecDeque<(String, &'s Value)>,
     anchors: HashMap<&'s str, Vec<String>>,
-    pattern_ids: HashMap<&'s str, PatternId>,
+    pattern_ids: HashMap<(&'s str, Subject), PatternId>,
     patterns: Vec<Source>,
 }
 
@@ -201,7 +201,7 @@ impl<'s> Parser<'s> {
         let divisor = keywords.get("multipleOf").and_then(Value::as_f64);
         node.fractional_divisor = divisor.filter(|divisor| divisor.fract() != 0.0);
         if let Some(Value::String(source)) = keywords.get("pattern") {
-            node.pattern = Some(self.pattern(below(pointer, "pattern"), source));
+            node.pattern = Some(self.pattern(below(pointer, "pattern"), source, Subject::String));
         }
         node.number = keywords.get("type").is_some_and(|types| {
             let types = types.as_array().map_or(std::slice::from_ref(types), Vec::as_slice);
@@ -236,7 +236,7 @@ impl<'s> Parser<'s> {
         node.properties = properties.map(|(name, id)| (name.to_owned(), id)).collect();
         for (source, id) in self.named(part, "patternProperties") {
             let path = below(&below(part.pointer, "patternProperties"), source);
-            node.name_patterns.push(self.pattern(path, source));
+            node.name_patterns.push(self.pattern(path, source, Subject::FieldName));
             node.pattern_members.push(id);
         }
         node.weight += node.name_patterns.len() as u64;
@@ -263,11 +263,13 @@ impl<'s> Parser<'s> {
     }
 
     /// The validator compiles each distinct pattern once.
-    fn pattern(&mut self, path: String, source: &'s str) -> PatternId {
-        *self.pattern_ids.entry(source).or_insert_with(|| {
-            self.patterns.push(Source::new(path, source.to_owned()));
+    fn pattern(&mut self, path: String, source: &'s str, subject: Subject) -> PatternId {
+        let id = *self.pattern_ids.entry((source, subject)).or_insert_with(|| {
+            self.patterns.push(Source::new(&path, source, subject));
             self.patterns.len() - 1
-        })
+        });
+        self.patterns[id].add_use(path);
+        id
     }
 
     /// Returns the operand of a keyword, unless the draft ignores it.

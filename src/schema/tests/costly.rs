@@ -146,8 +146,9 @@ fn rejects_patterns_that_are_costly_to_parse_or_simulate() {
 fn counts_the_caches_that_regexes_keep() {
     measured(|| {
         // The engine matches these from the end, where every byte needs a new state.
-        let schema = all_of(100, |number| json!({"pattern": format!("{number}[ab]{{20}}a[ab]*$")}));
-        assert_eq!(outcome(schema, json!(non_repeating(1_000))), Outcome::Invalid);
+        let pattern = |number| format!("{number}[ab]{{20}}a[ab]*$");
+        let schema = all_of(100, |number| json!({"patternProperties": {pattern(number): false}}));
+        assert_eq!(outcome(schema, json!({non_repeating(1_000): 1})), Outcome::Valid);
     });
 }
 
@@ -276,6 +277,13 @@ fn work_is_linear_in_the_counted_steps() {
         let routes = chain(6, |next| all_of(30, |_| next.clone()));
         let branches = json!({"oneOf": vec![reference(0); 3], "$defs": routes["$defs"]});
         assert_eq!(outcome(branches, json!({})), Outcome::TooCostly);
+        // Read forward, these need one DFA state. Read backward, they need one for every byte.
+        for ending in ["$", "END", "END[0-9]"] {
+            let pattern = |number| format!("[c-z]{{{}}}[ab]{{2000}}a[ab]*{ending}", number + 1);
+            let schema = all_of(5, |number| json!({"not": {"pattern": pattern(number)}}));
+            let text = non_repeating(1_000_000) + ending.trim_end_matches(['$']);
+            assert_eq!(outcome(schema, json!(text)), Outcome::Valid, "{ending}");
+        }
         let tiny = json!({"items": {"multipleOf": 3e-300}});
         assert_eq!(outcome(tiny, json!(vec![1e300; 100_000])), Outcome::TooCostly);
     });

@@ -97,8 +97,10 @@ mod tests {
 
     #[test]
     fn evicts_a_schema_whose_regexes_have_grown() {
-        let (mut cache, source) = (Cache::default(), r#"{"pattern": "x[ab]{20}a[ab]*$"}"#);
-        let (contract, value) = (add(&mut cache, source), json!("a".repeat(20_000)));
+        let mut cache = Cache::default();
+        let source = r#"{"pattern": "x[ab]{20}a[ab]*$"}"#;
+        let contract = add(&mut cache, source);
+        let value = json!("a".repeat(20_000));
         let mut validate = || {
             assert_eq!(contract.violations(&value).len(), 1);
             cache.resize(source);
