@@ -80,7 +80,7 @@ pub fn visit_credentials(tree: &mut Tree, key: &str, visit: &mut impl FnMut(&str
     visit_nested(tree, Name::of(key), &mut key.to_owned(), visit);
 }
 
-/// `name` is that of the nearest field. `path` is restored before the function returns.
+/// `name` is the nearest field's name. `path` is restored before the function returns.
 fn visit_nested(
     tree: &mut Tree,
     name: Name,

@@ -4,7 +4,8 @@
 //! name decides how much the value must look like one.
 
 use super::shapes::{
-    has_credential_format, is_file_path, is_prose, is_random, is_reference, is_url, without_scheme,
+    has_credential_format, is_file_path, is_prose, is_random, is_reference, is_url, is_variable,
+    without_scheme,
 };
 use crate::variables::PREFIX;
 
@@ -162,7 +163,11 @@ impl Name {
 
     /// Classifies a string, or the literal of a number, that has this name.
     fn classify(self, text: &str) -> Kind {
-        if has_credential_format(text) {
+        // A password can start with `$` too. A variable that has a credential is named like one.
+        let is_doubtful = text
+            .strip_prefix('$')
+            .is_some_and(|name| is_variable(name) && Self::of(name) == Self::Other);
+        if has_credential_format(text) || is_doubtful && self.implies_credential(text) {
             Kind::Credential
         } else if is_reference(text) {
             Kind::Reference
@@ -221,7 +226,7 @@ fn could_be_password(text: &str) -> bool {
     !(is_setting(text) || is_small_number || is_secret_object || is_url(text) || is_file_path(text))
 }
 
-/// Tells a message from a passphrase, which also consists of words.
+/// Distinguishes a message from a passphrase, which also consists of words.
 fn is_message(text: &str) -> bool {
     if !is_prose(text) {
         return false;
@@ -269,6 +274,8 @@ mod tests {
             "DB_PASS=hunter",
             "REDIS_PASSWORD=1234",
             "DB_PASSWORD=$ecret",
+            "DB_PASSWORD=$ECRET_1",
+            "DB_PASSWORD=/x9Kq/2mZp",
             "DB_PASSWORD=$2b$10$abc",
             "password=My dog has fleas!",
             "SECRET_KEY=A very secret key",

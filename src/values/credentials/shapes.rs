@@ -103,7 +103,7 @@ fn is_stand_in(text: &str) -> bool {
 }
 
 /// Returns true for a conventional variable name. `A1B2` is more likely a part of a password.
-fn is_variable(name: &str) -> bool {
+pub(super) fn is_variable(name: &str) -> bool {
     let has_digit = name.contains(|char: char| char.is_ascii_digit());
     name.starts_with(|char: char| char.is_ascii_uppercase())
         && name.chars().all(|char| matches!(char, 'A'..='Z' | '0'..='9' | '_'))
@@ -188,9 +188,11 @@ pub(super) fn is_url(text: &str) -> bool {
 }
 
 pub(super) fn is_file_path(text: &str) -> bool {
-    // A base64 key can also start with a slash.
+    // A base64 key or a generated password can also start with a slash.
+    let is_directory = |name: &str| !name.chars().skip(1).any(char::is_uppercase);
     let has_directory = ["/", "./", "~/", "file://"].iter().any(|start| {
-        text.strip_prefix(start).is_some_and(|rest| rest.contains('/')) && !is_random(text)
+        let first = text.strip_prefix(start).and_then(|rest| rest.split_once('/'));
+        first.is_some_and(|(name, _)| is_directory(name)) && !is_random(text)
     });
     let has_extension = KEY_FILE_EXTENSIONS.iter().any(|extension| text.ends_with(extension));
     (has_directory || has_extension) && !text.contains(char::is_whitespace)
