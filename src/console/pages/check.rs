@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use llm_config_domain::rollouts::rollout;
-use llm_config_domain::{Action, Environment, Namespace, Value};
+use llm_config_domain::{Action, Entry, Environment, Namespace, Value};
 use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest};
 use llm_config_values::credentials::{has_credential, mentions_credential};
 use maud::{Markup, html};
+use tokio::task::block_in_place;
 
 use crate::links::entry_link;
 use crate::request::{ConsoleCall, from_cursor, in_environment};
@@ -39,15 +40,15 @@ pub(crate) async fn report(
         };
         let page = call.service.list(&call.context(), request).await?;
         for entry in &page.items {
-            let key = entry.address.key.as_str();
             if entry.address.environment.as_str() != environment {
-                inherited.insert(key.to_owned(), entry.address.environment);
-            }
-            let is_exposed = |json| has_credential(key, json) || mentions_credential(key, json);
-            if value::json(entry).is_some_and(is_exposed) {
-                credentials.push(Target::of(&entry.address));
+                inherited.insert(entry.address.key.to_string(), entry.address.environment);
             }
         }
+        // This reads every value of the page, which can take longer than a heartbeat interval.
+        block_in_place(|| {
+            let exposed = page.items.iter().filter(|entry| exposes_credential(entry));
+            credentials.extend(exposed.map(|entry| Target::of(&entry.address)));
+        });
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for entry in page.items.iter().filter(|entry| rollout(entry).is_none()) {
             let Some(json) = entry.value.as_ref().and_then(Value::json) else { continue };
@@ -92,6 +93,12 @@ pub(crate) async fn report(
             (table(&format!("Schema violations in {environment}"), ["Key", "Path", "Error"], rows))
         }
     })
+}
+
+fn exposes_credential(entry: &Entry) -> bool {
+    let key = entry.address.key.as_str();
+    value::json(entry)
+        .is_some_and(|json| has_credential(key, json) || mentions_credential(key, json))
 }
 
 /// Warns if the caller's permissions exclude inherited values from the report.
