@@ -4,7 +4,7 @@ import json
 from functools import partial
 from typing import Any
 
-from launcher import ROOT, until
+from launcher import ROOT
 
 from .nodes import Nodes
 
@@ -64,8 +64,7 @@ def fill(nodes: Nodes) -> None:
     nodes.call("PUT", "schemas/shop%2Fassistant/old", {"schema": schema})
     for kind in ("prompt", "model", "router"):
         body = {"schema": json.loads((ROOT / f"src/values/{kind}.json").read_text())}
-        # Retry until the leader has confirmed that all members support shared schemas.
-        until(partial(nodes.call, "PUT", f"schemas/shop%2Fassistant/{kind}%2F*", body), "shared schemas are supported")
+        nodes.call("PUT", f"schemas/shop%2Fassistant/{kind}%2F*", body)
     models = json.loads((ROOT / "tests/process/data/llm-models-sample.json").read_text())
     models = dict(list(models.items())[:300])
     sets = [{"op": "set", "namespace": "models", "key": key, "value": value} for key, value in models.items()]

@@ -78,7 +78,7 @@ def works_under_prefix(browser: Browser, inspector: Inspector) -> None:
         url = f"http://127.0.0.1:{port}/llm-config"
         with running(register=register, console_url=url) as nodes:
             binding = {"name": "staff", "group": "staff", "roles": ["editor"]}
-            until(lambda: nodes.call("POST", "auth/bindings", binding), "the cluster supports role bindings")
+            nodes.call("POST", "auth/bindings", binding)
             user = new_user(browser, nodes, inspector)
             creates_entry(user, nodes.nodes[0].url, "limits/direct")
             for mode in ("forwarded", "stripped"):

@@ -11,7 +11,7 @@ from subprocess import run
 
 import httpx
 import pytest
-from launcher import ROOT, TIMEOUT, Cluster, private_file, until
+from launcher import ROOT, TIMEOUT, Cluster, private_file
 from llm_config import Client, LiveConfig
 from tools import code_block, server, shell
 
@@ -84,7 +84,7 @@ def test_webhook_through_tinyproxy(tmp_path: Path, scheme: str) -> None:
             server(tmp_path, "tinyproxy -d -c proxy.conf", ": </dev/tcp/127.0.0.1/3128") as proxy,
             Cluster(tmp_path, *options, count=1, variables=variables) as cluster,
         ):
-            until(lambda: cluster.call("POST", "changes/shop", proposal), "the cluster accepts proposals")
+            cluster.call("POST", "changes/shop", proposal)
             assert json.loads(bodies.get(timeout=TIMEOUT))["event"] == "proposal.created"
             assert target in proxy.log.read_text()
         receiver.shutdown()

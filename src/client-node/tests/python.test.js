@@ -30,9 +30,7 @@ test("each SDK can start from the other's cache files", async (t) => {
   // These writes reach the Node cache files through watch events.
   const lives = await node("node");
   await client.startRollout("n", "k", "größer", { steps: [1, 100] });
-  // A new cluster stores rollout IDs once it activates the latest format. A pause is retried until then.
-  await client.pauseRollout("n", "k");
-  await client.advanceRollout("n", "k", { force: true });
+  await client.advanceRollout("n", "k");
   const { revision } = await client.set("n", "numbers", [new JsonText("1.0"), 2n ** 70n]);
   for (const live of lives) await reaches(live, revision).then(() => live.close());
   await python("python", "60");

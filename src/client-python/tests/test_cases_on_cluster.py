@@ -50,10 +50,6 @@ def is_supported(case: Any) -> bool:
 @pytest.fixture(scope="session")
 def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[launcher.Cluster]:
     with launcher.Cluster(tmp_path_factory.mktemp("cluster"), auth=True) as cluster:
-        # This write succeeds once the cluster has activated the latest format.
-        cluster.call("PUT", "configs/probe/k", {"value": 1})
-        start = {"value": 2, "users": ["ada"]}
-        launcher.until(lambda: cluster.call("POST", "rollouts/probe/k/start", start), "the format")
         yield cluster
 
 

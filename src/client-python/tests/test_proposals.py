@@ -7,7 +7,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +33,7 @@ def team(tmp_path: Path) -> Iterator[dict[str, Client]]:
     with cluster, ExitStack() as stack:
         for name, action in ("ada", "propose"), ("ben", "approve"), ("evals", "approve"):
             role = {"grants": [{"actions": ["read", action]}]}
-            until(partial(cluster.call, "PUT", f"auth/roles/{name}", role), "the role")
+            cluster.call("PUT", f"auth/roles/{name}", role)
             created = cluster.call("POST", "auth/tokens", {"name": name, "roles": [name]})
             private_file(tmp_path / name, created["token"])
         clients = {

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from launcher import ROOT, TIMEOUT, Node, Ports, Process, free_ports, until
+from launcher import ROOT, TIMEOUT, Node, Ports, Process, free_ports
 
 PYTHON_PATH = [
     Path(__file__).parent / "apps",
@@ -52,7 +52,7 @@ class Deployment:
         self._node.request("PUT", f"/api/v1/configs/{self._namespace}/limit", {"value": 1})
         path = f"/api/v1/rollouts/{self._namespace}/limit/start"
         start = {"value": 2, "users": ["ada"], "guarded": True}
-        until(lambda: self._node.request("POST", path, start), "the latest format is active")
+        self._node.request("POST", path, start)
 
     def evidence(self) -> Any:
         rollout = self._node.request("GET", f"/api/v1/rollouts/{self._namespace}/limit")
