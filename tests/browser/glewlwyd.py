@@ -17,6 +17,8 @@ from launcher import free_ports, until
 
 CLIENT = "llm-config"
 USER = "hopper"
+# A binding can only wait for the first sign-in of a user whose name is an email address.
+NAME = "hopper@example.com"
 GROUP = "Navy Reserve"
 PASSWORD = "correct horse"
 
@@ -120,7 +122,7 @@ def glewlwyd(root: Path) -> Iterator[Glewlwyd]:
                 server.post(
                     "scope", {"name": "profile", "password_required": True, "password_max_age": 0, "scheme": {}}
                 )
-                user = {"username": USER, "name": "Grace Hopper", "password": PASSWORD, "scope": ["openid", "profile"]}
+                user = {"username": USER, "name": NAME, "password": PASSWORD, "scope": ["openid", "profile"]}
                 server.post("user", {**user, "groups": [GROUP]})
                 yield server
             finally:

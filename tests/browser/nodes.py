@@ -32,10 +32,6 @@ class Nodes(Cluster):
         self.catch_up()
         return token
 
-    def new_sso_user(self, name: str, subject: str) -> None:
-        body = {"name": name, "roles": ["viewer"], "subject": subject}
-        until(lambda: self.call("POST", "auth/tokens", body), "the cluster supports subject tokens")
-
     @contextmanager
     def without_quorum(self) -> Iterator[None]:
         for node in self.nodes[1:]:

@@ -4,7 +4,6 @@ import re
 from pathlib import Path
 from urllib.parse import quote
 
-from launcher import until
 from playwright.sync_api import Browser, expect
 
 from . import glewlwyd
@@ -98,8 +97,9 @@ def with_mock_issuer(browser: Browser, inspector: Inspector) -> None:
 
 
 def with_glewlwyd(browser: Browser, nodes: Nodes, inspector: Inspector) -> None:
-    """Grace has her role through a subject token, as in earlier releases."""
-    nodes.new_sso_user("hopper", "Grace Hopper")
+    """Grace has her role through a binding for her user name."""
+    nodes.call("POST", "auth/bindings", {"name": "hopper", "user": glewlwyd.NAME, "roles": ["viewer"]})
+    nodes.catch_up()
     user = new_user(browser, nodes, inspector)
     user.open(f"ns/{SHOP}")
     user.press(BUTTON)
@@ -109,10 +109,10 @@ def with_glewlwyd(browser: Browser, nodes: Nodes, inspector: Inspector) -> None:
     user.page.locator("#grant-profile").check()
     user.page.get_by_role("button", name="Grant access").click()
     user.page.get_by_role("button", name="Continue").click()
-    expect_signed_in(user, f"ns/{SHOP}", "hopper")
+    expect_signed_in(user, f"ns/{SHOP}", glewlwyd.NAME)
     terminal = Terminal(nodes)
     terminal.login(user, user.page.get_by_role("button", name="Continue").click)
-    assert "hopper" in terminal.run("llm-config whoami")
+    assert glewlwyd.NAME in terminal.run("llm-config whoami")
     terminal.run("llm-config logout")
     terminal.run("llm-config whoami", error="llm-config login")
     user.page.goto(f"{nodes.console_url}/console/")
@@ -125,11 +125,11 @@ def with_groups_in_profile(browser: Browser, glewlwyd_path: Path, inspector: Ins
     """Like authentik by default, this Glewlwyd releases the `groups` claim only for the `profile` scope."""
     with (
         glewlwyd.glewlwyd(glewlwyd_path) as issuer,
-        running(*issuer.options(name_claim="sub"), "--jwt-roles-claim=groups", "--jwt-role-groups=off") as nodes,
+        running(*issuer.options(name_claim="sub"), "--jwt-roles-claim=groups") as nodes,
     ):
         issuer.register(nodes.console_url)
         binding = {"name": "navy", "group": glewlwyd.GROUP, "roles": ["editor"]}
-        until(lambda: nodes.call("POST", "auth/bindings", binding), "the cluster supports role bindings")
+        nodes.call("POST", "auth/bindings", binding)
         nodes.catch_up()
         user = new_user(browser, nodes, inspector)
 
@@ -148,5 +148,5 @@ def with_groups_in_profile(browser: Browser, glewlwyd_path: Path, inspector: Ins
         admin = Terminal(nodes, LLM_CONFIG_TOKEN_FILE=str(nodes.directory / "root"))
         users = admin.run("llm-config user list")
         assert glewlwyd.GROUP in users, users
-        assert "Grace" not in users, users
+        assert glewlwyd.NAME not in users, users
         user.page.context.close()
