@@ -1,7 +1,6 @@
 """Generates a random request for each covered route. No generator knows about another one."""
 
 import json
-import os
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -16,8 +15,7 @@ from stores import Request
 ROLLOUT_ACTIONS = ["advance", "pause", "resume", "promote", "abort"]
 # Denials are left out, because a node records them in batches, at unpredictable times.
 AUDIT_TYPES = ["config.set", "config.txn", "config.rollback", "schema.put", "policy.bypass"]
-# The releases up to 0.5 reject the fields `guarded` and `ignored_tokens`.
-GUARD_PROBABILITY = 0 if os.environ.get("RELEASE") else 0.4
+GUARD_PROBABILITY = 0.4
 
 
 @dataclass
