@@ -23,13 +23,8 @@ const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 const NEWLINE = 10;
-/** The metadata's `reveal` if a secret is withheld. Older releases then ignore the file, instead of serving null. */
+/** In a file from 0.6 with a withheld secret, the metadata's `reveal` has this instead of `true`. */
 const PARTIAL = "partial";
-
-export interface CacheBody {
-  readonly text: string;
-  readonly hasWithheldSecret: boolean;
-}
 
 const bytesOf = (text: string) => new TextEncoder().encode(text);
 /** Hashes in the thread pool, so that a large file doesn't block the event loop. */
@@ -72,7 +67,7 @@ export class CacheFile {
   /** Writes a resolved namespace. */
   async save(state: State, ageMs = 0): Promise<void> {
     const text = textOf(state, this.identity.namespace, this.identity.env);
-    await this.write({ text, hasWithheldSecret: state.entries.withheld.size > 0 }, state.cluster, ageMs);
+    await this.write(text, state.cluster, ageMs);
   }
 
   /** Reads a resolved namespace. */
@@ -85,11 +80,10 @@ export class CacheFile {
   }
 
   /** Replaces the file atomically, so a crash leaves either the old or the new contents. */
-  async write({ text, hasWithheldSecret }: CacheBody, cluster: string, ageMs: number): Promise<void> {
+  async write(text: string, cluster: string, ageMs: number): Promise<void> {
     // The Python client treats a timestamp without a fractional part as corruption.
     const savedAt = ((Date.now() - ageMs) / 1000).toFixed(3);
-    const identity = this.#identityJson(hasWithheldSecret ? PARTIAL : this.identity.reveal);
-    let body = bytesOf(`{${identity}, "saved_at": ${savedAt}, "cluster": ${quoted(cluster)}}\n${text}`);
+    let body = bytesOf(`{${this.#identityJson()}, "saved_at": ${savedAt}, "cluster": ${quoted(cluster)}}\n${text}`);
     if (this.#key) {
       const nonce = randomBytes(NONCE_BYTES);
       const cipher = createCipheriv(CIPHER, this.#key, nonce).setAAD(this.#associatedData());
@@ -142,7 +136,7 @@ export class CacheFile {
       throw new Malformed(`saved for a different configuration: ${name} is ${JSON.stringify(metadata[name])}`);
     }
     const text = new TextDecoder().decode(response);
-    // Older releases don't write the cluster ID.
+    // An older cache file has no cluster ID.
     const cluster = String(metadata.cluster ?? "");
     return { text, cluster, ageMs: Math.max(0, Date.now() - metadata.saved_at * 1000) };
   }
@@ -158,12 +152,12 @@ export class CacheFile {
   }
 
   #associatedData(): Uint8Array {
-    return bytesOf(`["${MAGIC}", ${FORMAT}, "${this.#cipher}", {${this.#identityJson(this.identity.reveal)}}]`);
+    return bytesOf(`["${MAGIC}", ${FORMAT}, "${this.#cipher}", {${this.#identityJson()}}]`);
   }
 
   /** Part of the cipher's associated data, so whitespace is significant. */
-  #identityJson(reveal: boolean | typeof PARTIAL): string {
-    const { namespace, env } = this.identity;
+  #identityJson(): string {
+    const { namespace, env, reveal } = this.identity;
     return `"namespace": ${quoted(namespace)}, "env": ${quoted(env)}, "reveal": ${JSON.stringify(reveal)}`;
   }
 }

@@ -4,7 +4,7 @@
 
 import { Core, numberIn, Params } from "./core.js";
 import { Malformed } from "./decode.js";
-import { messageOf, NotSent, OutcomeUnknown, Rejected, SecretsUnavailable } from "./errors.js";
+import { messageOf, NotSent, OutcomeUnknown, SecretsUnavailable } from "./errors.js";
 import { classify, Failure, final } from "./failure.js";
 import { CONNECTION_REFUSED, failureMessage, Fault, Headers, HttpResponse } from "./http.js";
 import type { Node } from "./nodes.js";
@@ -16,13 +16,6 @@ const ATTEMPT_MIN_MS = 100;
 const WRITE_ATTEMPT_MIN_MS = 1000;
 /** Nodes keep idempotency keys for ten minutes. A later retry could apply the write twice. */
 const IDEMPOTENCY_WINDOW_MS = 540_000;
-/** Path prefixes that older servers don't have, and their features. The first match applies. */
-const FEATURES = [
-  ["/api/v1/changes/", "proposals"],
-  ["/api/v1/changes", "listing the proposals of all namespaces"],
-  ["/api/v1/rollouts", "the rollout API"],
-  ["/api/v1/tenants/", "multi-tenant configs"],
-] as const;
 
 export interface Request<T> {
   readonly method: "GET" | "PUT" | "POST" | "DELETE";
@@ -99,7 +92,7 @@ export async function call<T>(core: Core, request: Request<T>): Promise<T> {
   } catch (error) {
     // Regardless of why the call failed, an earlier attempt may still be applied.
     if (lost) throw new OutcomeUnknown(error instanceof NotSent ? error.reason : messageOf(error), key!);
-    throw error instanceof Rejected ? translateLegacyError(request, error) : error;
+    throw error;
   }
 }
 
@@ -127,20 +120,6 @@ function minRetryDelay(core: Core, failure: Failure, node: Node, headers: Header
   if (!failure.everywhere && core.nodes.all.some((other) => !rejectedBy.has(other))) return 0;
   rejectedBy.clear();
   return failure.afterMs;
-}
-
-/**
- * Detects servers that predate a call, whose error would otherwise suggest that the proposal is
- * already closed or that the rollout doesn't exist.
- * Those servers can only be recognized by their message text. New checks should use `code` and
- * structured fields.
- */
-function translateLegacyError({ path }: Request<unknown>, error: Rejected): Rejected {
-  const feature = error.detail.includes("there is no path")
-    ? FEATURES.find(([prefix]) => path.startsWith(prefix))?.[1]
-    : error.detail.startsWith("change: is not a query parameter") && "proposals";
-  if (!feature) return error;
-  return new Rejected("UNIMPLEMENTED", `this server version does not support ${feature}; upgrade all nodes`, error);
 }
 
 type Outcome<T> = Failure | { kind: "success"; value: T };

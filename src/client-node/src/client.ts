@@ -358,9 +358,6 @@ export class Client {
 
   #writeRollout(path: string[], options: OnceOptions, names: string[], fields: object = {}): Promise<RolloutResult> {
     const { env, ...document } = fieldsOf(options, names);
-    // Older servers reject these fields, even with their default values.
-    if (document.guarded === false) delete document.guarded;
-    if (Array.isArray(document.ignored_tokens) && document.ignored_tokens.length === 0) delete document.ignored_tokens;
     const content = { params: { env }, document: { ...fields, ...document } };
     return this.#write("POST", ["rollouts", ...path], content, options, decode.rolloutResult);
   }

@@ -89,7 +89,7 @@ export class Core {
   /** Refreshes the member list if a refresh is due. Errors are ignored. */
   async discover(forLeader: boolean, deadline: number, scope: Scope): Promise<void> {
     const node = this.nodes.startDiscovery(forLeader);
-    if (node) await this.view(node, Math.min(DISCOVERY_TIMEOUT_MS, (deadline - now()) / 4), scope);
+    if (node) await this.#fetchMembers(node, Math.min(DISCOVERY_TIMEOUT_MS, (deadline - now()) / 4), scope);
   }
 
   /** Refreshes the member list at `due`, unless another call or watch has done so by then. Rejects on `close`. */
@@ -99,14 +99,8 @@ export class Core {
     await this.discover(false, Infinity, scope);
   }
 
-  /**
-   * Fetches the member list from a node and returns the cluster ID.
-   *
-   * Returns undefined if the node is unavailable, or an empty string if permission is denied or the
-   * node doesn't report an ID.
-   */
-  async view(node: Node, timeoutMs: number, scope: Scope): Promise<string | undefined> {
-    if (this.bearer?.recentRejection()) return undefined;
+  async #fetchMembers(node: Node, timeoutMs: number, scope: Scope): Promise<void> {
+    if (this.bearer?.recentRejection()) return;
     const silenceMs = Math.min(this.settings.attemptTimeoutMs, timeoutMs);
     const url = this.url(node, "/api/v1/cluster");
     const sentAt = now();
@@ -114,21 +108,16 @@ export class Core {
       const send = { method: "GET", url, headers: this.headers(), silenceMs, deadline: now() + silenceMs };
       const response = await this.transport.send(send, scope);
       const failure = classify(response);
-      if (failure?.kind === "final") {
-        this.nodes.discoveryDenied();
-        return "";
-      }
-      if (failure) return undefined;
+      if (failure?.kind === "final") this.nodes.discoveryDenied();
+      if (failure) return;
       const { members, leaderId, clusterId } = decode(clusterView, response.body);
       this.#observeCluster(clusterId);
       this.recordResponse(node, response.headers);
       this.nodes.discovered(members, leaderId, sentAt);
-      return clusterId;
     } catch (error) {
       scope.check();
       if (!(error instanceof Fault || error instanceof Malformed)) throw error;
       this.nodes.markUnresponsive(node);
-      return undefined;
     }
   }
 }

@@ -4,7 +4,7 @@
 import { bodyAs, readRequest } from "./api.js";
 import { call, type Request } from "./call.js";
 import { entry } from "./decode.js";
-import { type Entries, type EntryVersion, environmentsOf, isWithheld, type Item } from "./entries.js";
+import { type Address, type Entries, environmentsOf, isWithheld, type Item } from "./entries.js";
 import { ErasureCheck } from "./erasures.js";
 import { Syncer } from "./follow.js";
 import type { Headers, HttpResponse } from "./http.js";
@@ -65,10 +65,8 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
         this.confirmUnchanged(revision);
       } else {
         if (entry && environments.includes(entry.env)) changed.push(this.view.secrets.withholdUnwanted(entry));
-        if (entry && isLast === false) continue;
-        // Version 0.2 servers don't mark the last event of a revision.
-        const isWhole = !entry || isLast === true;
-        await this.#change(changed.splice(0), revision, isWhole);
+        if (entry && !isLast) continue;
+        await this.#change(changed.splice(0), revision);
       }
       if (wantsReport) this.reporter?.requested(revision);
       this.recordMessage();
@@ -76,9 +74,9 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     }
   }
 
-  async #change(changed: readonly Entry[], revision: number, isWhole: boolean): Promise<void> {
+  async #change(changed: readonly Entry[], revision: number): Promise<void> {
     if (changed.length === 0) {
-      if (isWhole) this.confirmUnchanged(revision);
+      this.confirmUnchanged(revision);
       return;
     }
     const hasLayers = this.view.namespace.includes(",");
@@ -86,7 +84,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     const hasKept = this.view.replaced.record(events, (tenant) => this.entriesOf(tenant));
     // After a reconnect, a write can arrive later than the erase of the version that it replaced.
     if (hasKept) this.#erasures.request(this.scope);
-    if (isWhole && (await this.applyRevision(changed, revision))) return;
+    if (await this.applyRevision(changed, revision)) return;
     await this.watchScope.sleep(this.jitter());
     await this.load(revision);
   }
@@ -144,7 +142,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
    *
    * @param withheldIn - Returns the withheld secrets of a response.
    */
-  protected async read<R>(request: Request<R>, withheldIn: (result: R) => readonly EntryVersion[]): Promise<R> {
+  protected async read<R>(request: Request<R>, withheldIn: (result: R) => readonly Address[]): Promise<R> {
     if (!request.params.reveal) return this.#send(request, {});
     const headers = { "x-config-secrets": this.view.secrets.header };
     if (this.#hasLoaded || this.startedFromCache) {
@@ -156,7 +154,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
   }
 
   /** Returns true if the application wants a secret, and is served a revealed version of it. */
-  #isInUse({ layer, env, key, version }: EntryVersion): boolean {
+  #isInUse({ layer, env, key }: Address): boolean {
     const { view } = this;
     if (!view.secrets.wants(key)) return false;
     const tenant = view.tenantOf(layer);
@@ -165,9 +163,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
       const served = entries?.get(key);
       if (served?.layer !== layer || served.env !== env) return false;
       // An older cache file doesn't mark its secrets.
-      if (!this.#hasLoaded) return true;
-      // An older server doesn't mark the secrets that it reveals.
-      return served.secret || served.version === version;
+      return served.secret || !this.#hasLoaded;
     });
   }
 

@@ -19,15 +19,15 @@ export interface Item extends Address {
   readonly value: Json;
   /** The raw JSON. It is written to the cache file so that other SDKs see exact numbers, such as 1.0. */
   readonly text: string;
-  /** The entry version, or 0 if the server doesn't report it. */
+  /** The entry version, or 0 if it comes from an older cache file, which has no versions. */
   readonly version: number;
-  /** The entry's rollout ID, or 0 if it has none or the server doesn't report it. */
+  /** The entry's rollout ID, or 0 if it has none. A rollout that was stored before rollouts had IDs has none. */
   readonly rolloutId: number;
   /** Only set for a rollout with named users. */
   readonly rolloutUsers?: readonly string[];
   /** Only set for a guarded rollout. */
   readonly rolloutGuarded?: boolean;
-  /** Set if the entry is known to be a secret. A resolve response from an older server doesn't say. */
+  /** Set if the entry is known to be a secret. An older cache file doesn't say. */
   readonly secret?: boolean;
   /** Set if the server hasn't sent the value, which must be fetched before the entry is served. */
   readonly unknown?: "secret" | "plain";
@@ -63,7 +63,7 @@ export function withRolloutOptions(item: Item, users: readonly string[] | undefi
   return isGuarded ? { ...item, rolloutGuarded: true } : item;
 }
 
-/** Returns the label of a stable entry's version, unless the server is too old to report versions. */
+/** Returns the label of a stable entry's version, unless the version is unknown. */
 export function variantOf({ layer, env, version }: Pick<Item, "layer" | "env" | "version">): string | undefined {
   return version ? `${layer && `${layer}:`}${env}@${version}` : undefined;
 }

@@ -1,8 +1,6 @@
 // API response types.
 //
 // A field that is added to a released type must be optional, or existing test doubles stop compiling.
-// `rolloutId` and `rolloutIds` were required in 0.3.0, so applications read them without checking for
-// `undefined`. For an optional field, only the type `any` allows that.
 
 import type { Json, Values } from "./json.js";
 
@@ -25,11 +23,8 @@ export interface Entry {
   readonly description: string;
   readonly tags: readonly string[];
   readonly comment: string;
-  /**
-   * The rollout that this version is a step of, or whose promotion wrote this version. The client
-   * always sets a `number | null`. Test doubles can omit the field.
-   */
-  readonly rolloutId?: any;
+  /** The rollout that this version is a step of, or whose promotion wrote this version. */
+  readonly rolloutId: number | null;
   /** For a step of a rollout, the user IDs that get the candidate at any percentage. */
   readonly rolloutUsers?: readonly string[];
   /** For a step of a rollout, whether the rollout is guarded. */
@@ -74,15 +69,12 @@ export interface Resolved {
   readonly values: Values;
   /** The source environment of each value. */
   readonly sources: Readonly<Record<string, string>>;
-  /** The entry version of each value. Empty for older servers. */
+  /** The entry version of each value. */
   readonly versions: Readonly<Record<string, number>>;
   /** The source layer of each value. Empty if layers aren't used. */
   readonly namespaces: Readonly<Record<string, string>>;
-  /**
-   * The `rolloutId` of each value whose entry has one. The client always sets a
-   * `Record<string, number>`. Test doubles can omit the field.
-   */
-  readonly rolloutIds?: any;
+  /** The `rolloutId` of each value whose entry has one. */
+  readonly rolloutIds: Readonly<Record<string, number>>;
   /** The `rolloutUsers` of each value whose entry has any. */
   readonly rolloutUsers?: Readonly<Record<string, readonly string[]>>;
   /** The keys of the guarded rollouts, such as `rollout/model`. */

@@ -13,7 +13,7 @@ const PAUSE_FIRST_MS = 1000;
 const PAUSE_MAX_MS = 30_000;
 /** The cluster counts silence during a guarded rollout as a crash. */
 const GUARDED_PAUSE_MAX_MS = 2000;
-/** Delay after a non-retryable error, such as from an older server that doesn't support reports. */
+/** Delay after a non-retryable error, such as a missing permission. */
 const SILENCE_MS = 300_000;
 
 export interface RenderFailure {

@@ -36,7 +36,7 @@ export interface Snapshot<T = Values> {
    * layers are used, the label includes the layer, e.g. `acme/assistant:production@7`. A
    * fallback value's label is `fallback`.
    *
-   * Returns undefined if the key doesn't exist or the server is too old to report versions.
+   * Returns undefined if the key doesn't exist, or if the values come from a cache file without versions.
    */
   variant(key: string): string | undefined;
 }
@@ -78,7 +78,7 @@ export class RejectedUpdate<E extends LlmConfigError = ParseError> {
     readonly rollouts: readonly RejectedRollout[] = [],
   ) {}
 
-  /** Adds rollouts to a rejection. Older servers only pause a rollout if the problem starts with its key. */
+  /** Adds rollouts to a rejection and to its problem, from which the server finds the entries to fix. */
   static including<E extends LlmConfigError>(
     update: RejectedUpdate<E> | undefined,
     rollouts: readonly RejectedRollout[],
@@ -304,7 +304,7 @@ function variants(items: ReadonlyMap<string, Item>, chosen: readonly Candidate[]
   return (key) => {
     if (source === "fallback") return items.has(key) ? source : undefined;
     const rollout = chosen.find((each) => each.key === key)?.rollout;
-    // With older servers, the version of the current step stands in for the ID.
+    // For a rollout without an ID, the server also uses the version of the current step.
     const version = rollout?.rolloutId || rollout?.version || 0;
     const item = rollout ? { layer: rollout.layer, env: "rollout", version } : items.get(key);
     return item && variantOf(item);

@@ -15,7 +15,7 @@ export interface State extends Position {
   readonly tenant?: string;
   /** Only set until the entries change. */
   readonly etag?: string;
-  /** Whether all overridden entries are known. Older servers and cache files don't list them. */
+  /** Whether all overridden entries are known. A cache file doesn't have to list them. */
   readonly isComplete?: boolean;
 }
 

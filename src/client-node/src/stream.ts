@@ -39,8 +39,8 @@ export interface StreamRequest {
 
 export interface Received {
   readonly event: WatchEvent | Bookmark;
-  /** Whether this is the last event of its revision. Undefined for older servers. */
-  readonly isLast: boolean | undefined;
+  /** Whether this is the last event of its revision. */
+  readonly isLast: boolean;
   /** Whether the server is requesting a client report. */
   readonly wantsReport: boolean;
 }
@@ -132,7 +132,7 @@ export async function* events(core: Core, request: StreamRequest, scope: Scope):
       core.nodes.failedOver(failed);
       failed.clear();
       openedAt = now();
-      clusterId = await checkCluster(core, node, exchange, clusterId, scope);
+      clusterId = checkCluster(exchange, clusterId);
       deadline = Infinity;
       request.onPossibleErase?.();
       return yield* receive(core, node, exchange, request, progress, headers);
@@ -163,16 +163,9 @@ export async function* events(core: Core, request: StreamRequest, scope: Scope):
 }
 
 /** Returns the cluster ID. Throws if it has changed, since revisions aren't comparable between clusters. */
-async function checkCluster(
-  core: Core,
-  node: Node,
-  opened: Exchange,
-  clusterId: string,
-  scope: Scope,
-): Promise<string> {
-  // Version 0.2 servers don't send this header.
-  const cluster = opened.headers["x-config-cluster"] ?? (await core.view(node, Infinity, scope));
-  if (cluster === undefined) throw new Broken("failed to determine cluster ID");
+function checkCluster(opened: Exchange, clusterId: string): string {
+  // A new node has no cluster ID until it has applied the start of the log.
+  const cluster = opened.headers["x-config-cluster"];
   if (clusterId && cluster && clusterId !== cluster) {
     const detail = "the cluster was restored from a backup; reload the state and start a new watch";
     throw new RevisionCompacted("REVISION_COMPACTED", detail, { status: 410 });
@@ -206,8 +199,6 @@ async function* receive(
   sent: Headers,
 ): Events {
   const parser = new Parser();
-  // Servers that don't send a cluster ID also don't mark the last event of a revision.
-  const marksLast = exchange.headers["x-config-cluster"] !== undefined;
   const timedOut = "timed out waiting for an event";
   const { watchSilenceMs } = core.settings;
   let scheduledAt: number | undefined;
@@ -234,7 +225,7 @@ async function* receive(
       if (event && progress.accept(event)) {
         core.observeRevision(event.revision);
         // Event IDs have a leading zero, except for the last event of a revision.
-        yield { event, wantsReport, isLast: marksLast ? /^[1-9]\d*$/.test(received.id) : undefined };
+        yield { event, wantsReport, isLast: /^[1-9]\d*$/.test(received.id) };
       }
       aliveAt = now();
     }

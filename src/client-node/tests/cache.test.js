@@ -1,6 +1,7 @@
 // Tests for cache files and offline startup.
 
 import assert from "node:assert/strict";
+import { createCipheriv, createHash } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import promises from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
@@ -63,4 +64,33 @@ test("keeps the old file if saving fails", async (t) => {
   const cache = new CacheFile(cacheFile, { namespace: "n", env: "base", reveal: false });
   await failure(cache.save(state), CacheError, /no space/);
   deepEqual([text(cacheFile), readdirSync(dirname(cacheFile))], [before, ["cache"]]);
+});
+
+test("starts from a file without versions", async (t) => {
+  const nodes = await Cluster.start(t);
+  const cacheFile = join(tempDir(t), "cache");
+  const values = { k: 1, "rollout/k": { value: 2, from: 1, share: 100 } };
+  const sources = { k: "base", "rollout/k": "base" };
+  const response = JSON.stringify({ namespace: "n", environment: "base", revision: 1, values, sources });
+  await new CacheFile(cacheFile, { namespace: "n", env: "base", reveal: false }).write(response, "", 0);
+  nodes.stop();
+  const live = await nodes.live("n", { cacheFile });
+  const snapshots = [null, "ada"].map((user) => live.snapshotFor(user));
+  deepEqual(snapshots.map((each) => each.values), [{ k: 1 }, { k: 2 }]);
+  deepEqual(snapshots.map((each) => each.variant("k")), [undefined, undefined]);
+});
+
+test("reads a file that is marked as partial", async (t) => {
+  const cacheFile = join(tempDir(t), "cache");
+  const plaintext = `{"namespace": "n", "env": "base", "reveal": "partial", "saved_at": 1.0}
+    {"namespace": "n", "environment": "base", "revision": 1,
+     "values": {"k": null}, "sources": {"k": "base"}, "secret_keys": ["k"]}`;
+  const associatedData = '["llm-config-cache", 1, "aes-256-gcm", {"namespace": "n", "env": "base", "reveal": true}]';
+  const nonce = Buffer.alloc(12);
+  const cipher = createCipheriv("aes-256-gcm", KEY, nonce).setAAD(Buffer.from(associatedData));
+  const body = Buffer.concat([nonce, cipher.update(plaintext), cipher.final(), cipher.getAuthTag()]);
+  const header = `llm-config-cache 1 aes-256-gcm ${createHash("sha256").update(body).digest("hex")}\n`;
+  writeFileSync(cacheFile, Buffer.concat([Buffer.from(header), body]));
+  const { state } = await new CacheFile(cacheFile, { namespace: "n", env: "base", reveal: true }, KEY).load();
+  deepEqual([...state.entries.withheld.keys()], ["k"]);
 });

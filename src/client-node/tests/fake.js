@@ -76,9 +76,9 @@ class Node {
       const request = { node: this.id, method, path, params: Object.fromEntries(searchParams), headers, body };
       const isReport = path.startsWith("/api/v1/clients/");
       const respond = isReport ? this.cluster.report(request) : this.cluster.respond(request);
-      const { revision, leader, namesItself, id } = this.cluster;
+      const { revision, leader, id } = this.cluster;
       response.setHeader("x-config-node", this.id).setHeader("x-config-revision", revision);
-      if (namesItself) response.setHeader("x-config-cluster", id);
+      response.setHeader("x-config-cluster", id);
       if (leader) response.setHeader("x-config-leader", leader);
       response.on("finish", () => (request.status = response.statusCode));
       respond(response);
@@ -101,17 +101,10 @@ export class Cluster {
   host = ownIp();
   createServer = createServer;
   id = "cluster-1";
-  /** Set these to false to simulate version 0.2, which reports neither the cluster ID nor entry versions. */
-  namesItself = true;
-  namesVersions = true;
-  /** Set this to false to simulate a server whose entries have no rollout IDs. */
+  /** False simulates rollouts that were stored before rollouts had IDs. */
   hasRolloutIds = true;
-  /** Set this to false to simulate a server that ignores `x-config-overridden`. */
+  /** False keeps overridden entries unknown to the client, as in a cache file. */
   listsOverridden = true;
-  /** Set this to false to simulate a server that ignores `x-config-secrets` and `x-config-withhold`. */
-  withholdsSecrets = true;
-  /** Set this to false to simulate a server whose watch events never have `allows_fallback`. */
-  allowsFallback = true;
   /** Where the caller is not allowed to reveal secrets, as `NAMESPACE` or `NAMESPACE:ENV`. */
   unrevealable = [];
   revision = 0;
@@ -260,7 +253,7 @@ export class Cluster {
   /** Masks, withholds or reveals a secret. */
   #shown(entry, request) {
     if (!entry.secret || entry.deleted || !request?.params.reveal) return masked(entry);
-    const headers = this.withholdsSecrets ? request.headers : {};
+    const { headers } = request;
     const listed = headers["x-config-secrets"] ?? "*";
     if (listed === "*" || listed.split(",").map(decodeURIComponent).includes(entry.key)) {
       const scopes = [entry.namespace, `${entry.namespace}:${entry.env}`];
@@ -285,7 +278,7 @@ export class Cluster {
       return reply(200, { cluster_id: this.id, leader_id: this.leader, members });
     }
     if (resource === "watch") return this.#watch(params);
-    const masks = this.listsOverridden && this.namesVersions && this.namesItself && headers["x-config-overridden"];
+    const masks = this.listsOverridden && headers["x-config-overridden"];
     if (resource === "tenants") return this.#tenants(namespace, request, masks);
     if (resource === "resolve") {
       const content = this.resolve(namespace, params.env, request, masks);
@@ -335,7 +328,7 @@ export class Cluster {
     });
     const shown = visible.map(([, entry]) => this.#shown(entry, request));
     const secretKeys = shown.filter(({ secret }) => secret).map(({ key }) => key);
-    const listsSecrets = this.withholdsSecrets && request?.headers["x-config-secrets"] && secretKeys.length > 0;
+    const listsSecrets = request?.headers["x-config-secrets"] && secretKeys.length > 0;
     const guardedKeys = shown.filter((entry) => entry.rollout_guarded).map(({ key }) => key);
     const column = (name) => Object.fromEntries(shown.map((entry) => [entry.key, entry[name]]));
     const overridden = this.#latest(namespace, environment)
@@ -347,8 +340,8 @@ export class Cluster {
       values: column("value"),
       sources: column("env"),
       ...(layers.length > 1 && { namespaces: column("namespace") }),
-      ...(this.namesVersions && { versions: column("version") }),
-      ...(this.namesVersions && visible.some(([, entry]) => entry.rollout_id) && { rollout_ids: column("rollout_id") }),
+      versions: column("version"),
+      ...(visible.some(([, entry]) => entry.rollout_id) && { rollout_ids: column("rollout_id") }),
       ...(visible.some(([, entry]) => entry.rollout_users) && { rollout_users: column("rollout_users") }),
       ...(guardedKeys.length > 0 && { guarded_rollouts: guardedKeys }),
       ...(listsOverridden && { overridden }),
@@ -369,8 +362,7 @@ export class Cluster {
         });
         position = Math.max(position, this.revision);
         const events = entries.map((entry, at) => {
-          const allowsFallback = this.allowsFallback && this.#plainWrites.has(entry);
-          return event(entry, entries[at + 1]?.revision === entry.revision, allowsFallback);
+          return event(entry, entries[at + 1]?.revision === entry.revision, this.#plainWrites.has(entry));
         });
         // Request a report, as the server does while a user is waiting for clients to apply a
         // write.

@@ -1,7 +1,7 @@
 // Tests for withheld secrets. See tests/sdk-cases/secrets.txt for more cases.
 
 import assert from "node:assert/strict";
-import { InvalidOption, LiveConfig, LiveTenants, PermissionDenied } from "../dist/index.js";
+import { InvalidOption, LiveConfig, LiveTenants } from "../dist/index.js";
 import { Cluster } from "./fake.js";
 import { failure, reaches, test, until } from "./support.js";
 
@@ -10,15 +10,6 @@ test("rejects a list of secrets that can't be sent", async () => {
   for (const secrets of [["k".repeat(4097)], ["é".repeat(700)], ["\ud800"], [7], null]) {
     await failure(LiveConfig.start({ k: 1 }, "n", { secrets }), InvalidOption, /^secrets: /);
   }
-});
-
-test("a lost permission does not take away a secret that an older server revealed", async (t) => {
-  const nodes = await Cluster.start(t, { withholdsSecrets: false });
-  nodes.change({ namespace: "n", key: "k", value: "in use", secret: true });
-  const live = await nodes.live("n", { reveal: true });
-  Object.assign(nodes, { withholdsSecrets: true, unrevealable: ["n"] });
-  await live.refresh({ maxAgeMs: 0, timeoutMs: 60_000 });
-  assert.deepEqual([live.values, live.lastError?.constructor], [{ k: "in use" }, PermissionDenied]);
 });
 
 test("withheld secrets take turns if more than 16 namespaces have one", async (t) => {

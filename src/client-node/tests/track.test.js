@@ -98,14 +98,11 @@ test("refresh sends the counts that became due while the process was frozen", as
   await until(() => sumOutcomes(nodes.reports).candidate_uses === 1, 20_000);
 });
 
-test("rollout options are only sent if they are set", async (t) => {
+test("resumeRollout sends the ignored tokens", async (t) => {
   const nodes = await Cluster.start(t);
-  const client = nodes.connect();
   nodes.stub("/rollouts/", reply(200, { revision: 1 }));
-  for (const guarded of [true, false]) await client.startRollout("n", "k", 1, { guarded });
-  for (const ignoredTokens of [["ci"], []]) await client.resumeRollout("n", "k", { ignoredTokens });
-  const bodies = nodes.writes().map(({ body }) => JSON.parse(body));
-  deepEqual(bodies, [{ value: 1, guarded: true }, { value: 1 }, { ignored_tokens: ["ci"] }, {}]);
+  await nodes.connect().resumeRollout("n", "k", { ignoredTokens: ["ci"] });
+  deepEqual(nodes.writes().map(({ body }) => JSON.parse(body)), [{ ignored_tokens: ["ci"] }]);
 });
 
 test("background requests don't join the trace that started the live config", async (t) => {

@@ -17,6 +17,7 @@ The exception class indicates whether a failed write was applied. After `Rejecte
 was not applied. After `OutcomeUnknown` it may have been.
 """
 
+from ._snapshot import Snapshot
 from ._version import __version__
 from .aio import AsyncClient, AsyncWatch
 from .client import Client, Watch
@@ -43,7 +44,7 @@ from .errors import (
     Unauthenticated,
     VersionConflict,
 )
-from .live import AsyncLiveConfig, LiveConfig, Snapshot
+from .live import AsyncLiveConfig, LiveConfig
 from .models import (
     Approval,
     Change,

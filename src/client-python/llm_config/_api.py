@@ -167,7 +167,7 @@ def with_headers(request: Request[T], headers: Mapping[str, str]) -> Request[T]:
 
 
 def with_status(request: Request[T]) -> Request[tuple[T, float, str | None]]:
-    """Adds the node's staleness in seconds (0 for older nodes) and its warning to the result."""
+    """Adds the node's staleness in seconds (0 if not reported) and its warning to the result."""
 
     def decode(response: Response) -> tuple[T, float, str | None]:
         age = int(response.headers.get("x-config-staleness-ms", 0)) / 1000

@@ -32,8 +32,7 @@ HEADER_BYTES_MAX = 256
 FILE_BYTES_MAX = 256 << 20
 KEY_BYTES = 32
 NONCE_BYTES = 12
-#: Replaces `true` as the metadata's `reveal` if a secret is withheld. Older releases then ignore the
-#: file, instead of serving null for that secret.
+#: In a file from 0.6 with a withheld secret, the metadata's `reveal` has this instead of `true`.
 PARTIAL = "partial"
 
 
@@ -77,8 +76,7 @@ class CacheFile:
     def save(self, resolved: Resolved, age: float = 0.0) -> None:
         """Writes a resolved namespace."""
         secret_keys = resolved.secret_keys if isinstance(resolved, ResolvedSecrets) else ()
-        is_partial = any(resolved.values[key] is None for key in secret_keys)
-        self.write(resolved.text or _text(resolved, secret_keys), resolved.cluster, age, is_partial)
+        self.write(resolved.text or _text(resolved, secret_keys), resolved.cluster, age)
 
     def load(self, parse_float: ParseFloat | None) -> Cached[ResolvedSecrets] | None:
         """Reads a resolved namespace."""
@@ -89,11 +87,9 @@ class CacheFile:
 
         return self.read(decode)
 
-    def write(self, text: bytes, cluster: str, age: float, is_partial: bool) -> None:
+    def write(self, text: bytes, cluster: str, age: float) -> None:
         """Atomically replaces the file. Raises `CacheError` on failure."""
         metadata = {**self._identity, "saved_at": time.time() - age, "cluster": cluster}
-        if is_partial:
-            metadata["reveal"] = PARTIAL
         body = json.dumps(metadata).encode() + b"\n" + text
         if self._key is not None:
             nonce = secrets.token_bytes(NONCE_BYTES)
@@ -156,7 +152,7 @@ class CacheFile:
                 raise ValueError(
                     f"saved for a different configuration: {name} is {metadata.get(name)!r}"
                 )
-        # Older releases do not write the cluster ID.
+        # An older cache file has no cluster ID.
         cluster = str(metadata.get("cluster", ""))
         return Cached(decode(text, cluster), max(0.0, time.time() - metadata["saved_at"]))
 

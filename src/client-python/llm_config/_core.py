@@ -51,13 +51,6 @@ WRITE_ATTEMPT_MIN = 1.0
 IDEMPOTENCY_WINDOW = 540.0
 #: Timeout for fetching the member list. Kept short because a call may be waiting for it.
 DISCOVERY_TIMEOUT = 1.0
-#: Path prefixes that older nodes don't have, and their features. The first match applies.
-FEATURES = (
-    ("/api/v1/changes/", "proposals"),
-    ("/api/v1/changes", "listing the proposals of all namespaces"),
-    ("/api/v1/rollouts", "the rollout API"),
-    ("/api/v1/tenants/", "multi-tenant configs"),
-)
 
 
 @dataclass(frozen=True)
@@ -429,7 +422,7 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
                 # An earlier attempt may still be applied, so don't report a rejection.
                 if lost:
                     raise OutcomeUnknown(str(outcome.error), request.idempotency_key)
-                raise _detect_unsupported(request, outcome.error)
+                raise outcome.error
             reason, code = str(outcome.error), outcome.error.code
         else:
             is_rate_limited = isinstance(outcome, Retryable) and outcome.everywhere
@@ -490,24 +483,6 @@ def again(core: Core, error: Rejected, token: Token | None) -> float | None:
     if error.status != 401 or core.bearer is None or token is None:
         return None
     return core.bearer.rejected(token, error)
-
-
-def _detect_unsupported(request: Request[Any], error: Rejected) -> Rejected:
-    """Returns an `UNIMPLEMENTED` error if the node predates the call, or `error` otherwise.
-
-    The error from such a node would otherwise look like the error for a closed proposal or a
-    missing rollout. Matching on message text is only acceptable for these old nodes. New code
-    should use `code` and the error fields.
-    """
-    feature = None
-    if "there is no path" in error.detail:
-        feature = next((name for path, name in FEATURES if request.path.startswith(path)), None)
-    elif error.detail.startswith("change: is not a query parameter"):
-        feature = "proposals"
-    if feature is None:
-        return error
-    detail = f"this server version does not support {feature}; upgrade all nodes"
-    return Rejected("UNIMPLEMENTED", detail, status=error.status, request_id=error.request_id)
 
 
 def _final_error(request: Request[Any], lost: bool, reason: str, code: str) -> LlmConfigError:
@@ -606,7 +581,7 @@ def discover(core: Core, for_leader: bool, deadline: float) -> Calling[None]:
     if node is None:
         return
     timeout = min(DISCOVERY_TIMEOUT, (deadline - time.monotonic()) / 4)
-    yield from view(core, node, max(timeout, 0.001))
+    yield from _fetch_members(core, node, max(timeout, 0.001))
 
 
 def discover_at(core: Core, due: float) -> Calling[None]:
@@ -616,14 +591,9 @@ def discover_at(core: Core, due: float) -> Calling[None]:
     yield from discover(core, False, math.inf)
 
 
-def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:
-    """Fetches the member list from a node and returns the cluster ID.
-
-    Returns None if the node is unavailable. Returns an empty string if the token is not allowed to
-    read the list or the node does not report an ID.
-    """
+def _fetch_members(core: Core, node: Node, timeout: float) -> Calling[None]:
     if core.auth_error() is not None:
-        return None
+        return
     headers, _ = core.headers({})
     url = core.nodes.url(node) + "/api/v1/cluster"
     timeout = min(core.options.attempt_timeout, timeout)
@@ -633,22 +603,21 @@ def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:
         # Closing a live config interrupts its request, and its client still uses the node list.
         if not core.closed:
             core.silent(node)
-        return None
+        return
     assert isinstance(reply, Response)
     failure = classify(reply)
     if isinstance(failure, Final):
         core.nodes.discovery_denied()
-        return ""
+        return
     if failure is not None:
-        return None
+        return
     try:
         cluster = of(ClusterView)(_json.loads(reply.body))
     except ValueError:
-        return None
+        return
     if cluster.cluster_id:
         core.set_cluster(cluster.cluster_id)
     core.responded(node, reply)
     members = [(member.id, member.http) for member in cluster.members]
     dead_ids = {member.id for member in cluster.members if member.is_dead()}
     core.nodes.discovered(members, cluster.leader_id, dead_ids, sent_at)
-    return cluster.cluster_id

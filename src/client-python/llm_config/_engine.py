@@ -147,13 +147,9 @@ class Engine(Updater[V]):
                 else:
                     if entry is not None:
                         merge(changes, self._changes_in(event))
-                    if entry is None or event._complete:
-                        await self._change(changes, event.revision)
-                    elif event._complete is False:
-                        continue
-                    elif changes:
-                        # 0.2 servers don't mark the last event of a revision.
-                        await self._reload(event.revision)
+                        if not event._complete:
+                            continue
+                    await self._change(changes, event.revision)
                     changes = {}
                 self._event_handled(event)
                 if entry is None:

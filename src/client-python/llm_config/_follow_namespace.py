@@ -31,7 +31,7 @@ class _Overridden:
 
 @dataclass(frozen=True)
 class _Response(ResolvedSecrets):
-    #: None if the node is too old to list overridden entries.
+    #: None if the response doesn't list them, so they are unknown.
     overridden: tuple[_Overridden, ...] | None = None
 
     def __post_init__(self) -> None:

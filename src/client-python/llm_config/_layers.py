@@ -29,7 +29,7 @@ class Item:
     """A version of an entry. Items compare by identity, which makes layers fast to diff."""
 
     value: Any
-    #: 0 if the node is too old to report versions.
+    #: 0 if the entry comes from an older cache file, which has no versions.
     version: int
     rollout_id: int = 0
     rollout_users: tuple[str, ...] = ()

@@ -19,7 +19,7 @@ PAUSE_FIRST = 1.0
 PAUSE_MAX = 30.0
 #: Replaces `PAUSE_MAX` while a guarded rollout applies, because silence then counts as a crash.
 GUARDED_PAUSE_MAX = 2.0
-#: Delay after a non-retryable rejection, such as from an older node.
+#: Delay after a non-retryable rejection, such as a missing permission.
 SILENCE = 300.0
 
 

@@ -45,13 +45,13 @@ class Candidate:
     value: Any = field(repr=False)
     share: float
     id: int = 0
-    """The rollout's ID. With older nodes, the version of its current step, or 0 if unknown."""
+    """`rollout_id`, or else the version of the current step, as on the server."""
     layer: str | None = None
     """The rollout's layer, or None if layers are not used."""
     address: tuple[str, str, str] = ("", "", "")
     """The namespace, environment and key of the rollout's entry."""
     rollout_id: int = 0
-    """The entry's `rollout_id`, or 0 with older nodes."""
+    """The entry's `rollout_id`, or 0 for a rollout that was stored before rollouts had IDs."""
     users: tuple[str, ...] = field(default=(), repr=False)
     """The users who receive the candidate at any percentage."""
     is_guarded: bool = False

@@ -42,7 +42,7 @@ class Snapshot(Generic[T]):
     values: Mapping[str, Any] = field(repr=False)
     sources: Mapping[str, str]
     revision: int
-    source: Literal["cluster", "cache"] | Literal["fallback"]
+    source: Literal["cluster", "cache", "fallback"]
     #: The cluster ID, or an empty string if the node did not report one.
     cluster: str = field(default="", compare=False)
     _versions: Mapping[str, int] = field(default_factory=dict, repr=False, compare=False)
@@ -60,8 +60,8 @@ class Snapshot(Generic[T]):
 
         Use it to label metrics and traces. A candidate's variant is `rollout@ID` at every step of
         its rollout. With layers, the result is prefixed with the layer, as in
-        `acme/assistant:production@7`. Returns None if the key does not exist or the node is too
-        old to report versions. The variant of a fallback value is `fallback`.
+        `acme/assistant:production@7`. Returns None if the key does not exist, or if the values
+        come from a cache file without versions. The variant of a fallback value is `fallback`.
         """
         if self.source == "fallback" and key in self.values:
             return "fallback"
@@ -113,7 +113,7 @@ Verdicts = dict[tuple[str, ...], list[RejectedRollout]]
 def _rejections(
     chosen: tuple[Candidate, ...], error: ParseError, revision: int
 ) -> list[RejectedRollout]:
-    """Describes rejected candidates. Older nodes identify the rollout by the problem's prefix."""
+    """Describes rejected candidates. Nodes find the cause of a problem by its prefix."""
     problem = problem_of(error._issues, {}, {each.key: each.value for each in chosen})
     return [
         RejectedRollout(

@@ -557,7 +557,7 @@ class Table(Generic[T]):
 
 
 def _with_rollout(rejection: Rejection | None, rollout: RejectedRollout) -> Rejection:
-    """Older nodes only pause a rollout if the problem starts with its key."""
+    """Adds a rollout to a tenant's problem, from which nodes find the entries to fix."""
     if rejection is None or isinstance(rejection, RejectedRollout):
         return rollout
     if rejection.problem.startswith(f"{PREFIX}{rollout.candidate.key}: "):

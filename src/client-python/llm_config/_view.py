@@ -183,7 +183,7 @@ class View(Store[C, T]):
         return self._track(SHARED, keys, target_text(user, "user"))
 
     @property
-    def source(self) -> Literal["cluster", "cache"] | Literal["fallback"]:
+    def source(self) -> Literal["cluster", "cache", "fallback"]:
         """`"cluster"`, or `"cache"` or `"fallback"` after an offline start until a node responds."""
         return self.snapshot.source
 

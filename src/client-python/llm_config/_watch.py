@@ -34,7 +34,6 @@ from ._core import (
     discover,
     discover_at,
     is_cut_short,
-    view,
 )
 from ._core import Effect as CallEffect
 from ._nodes import Node
@@ -207,17 +206,15 @@ def watch(core: Core, request: WatchRequest) -> Watching:
             core.nodes.failed_over(failed - {node})
             failed.clear()
             before, opened_at = progress.mark(), time.monotonic()
+            initial_cluster = _same_cluster(reply, initial_cluster)
+            deadline = None
+            request.on_possible_erase()
             try:
-                initial_cluster = yield from _same_cluster(core, node, reply, initial_cluster)
-                deadline = None
-                request.on_possible_erase()
-                # Older releases don't report a cluster ID or mark the last event of a revision.
-                marks_last = "x-config-cluster" in reply.headers
-                yield from _stream(core, node, request, progress, token, marks_last)
+                yield from _stream(core, node, request, progress, token)
             except _Broken as broken:
                 core.silent(node)
                 reason = str(broken)
-            if deadline is None and not request.retry_forever:
+            if not request.retry_forever:
                 deadline = time.monotonic() + core.options.timeout
             # On an idle store, a healthy stream makes no progress.
             has_lasted = time.monotonic() - opened_at >= core.options.watch_silence
@@ -250,16 +247,13 @@ def watch(core: Core, request: WatchRequest) -> Watching:
         yield Sleep(pause)
 
 
-def _same_cluster(core: Core, node: Node, opened: Opened, initial_cluster: str) -> Calling[str]:
+def _same_cluster(opened: Opened, initial_cluster: str) -> str:
     """Returns the node's cluster ID, and raises if it has changed since the watch started.
 
     Revisions are not comparable across clusters.
     """
-    cluster = opened.headers.get("x-config-cluster")
-    if cluster is None:  # 0.2 servers don't send this header
-        cluster = yield from view(core, node, core.options.attempt_timeout)
-    if cluster is None:
-        raise _Broken(f"{node.address}: failed to determine cluster ID")
+    # A new node has no cluster ID until it has applied the start of the log.
+    cluster = opened.headers.get("x-config-cluster", "")
     if initial_cluster and cluster and initial_cluster != cluster:
         detail = "the cluster was restored from a backup; reload the state and start a new watch"
         raise RevisionCompacted("REVISION_COMPACTED", detail, status=410)
@@ -315,12 +309,7 @@ def _handle_open_failure(
 
 
 def _stream(
-    core: Core,
-    node: Node,
-    request: WatchRequest,
-    progress: Progress,
-    token: Token | None,
-    marks_last: bool,
+    core: Core, node: Node, request: WatchRequest, progress: Progress, token: Token | None
 ) -> Watching:
     """Reads one stream until it breaks (`_Broken`) or the cluster rejects it (`Rejected`)."""
     parser = Parser()
@@ -340,7 +329,7 @@ def _stream(
             raise Rejected("MALFORMED_STREAM", str(error)) from error
         for raw_event in received:
             last_event_at = time.monotonic()
-            event = _event(core, raw_event, token, marks_last)
+            event = _event(core, raw_event, token)
             if event is None:
                 continue
             # Even a bookmark that is dropped for its old revision can carry a signal.
@@ -361,9 +350,7 @@ def _stream(
                 last_event_at = time.monotonic()
 
 
-def _event(
-    core: Core, received: ServerSentEvent, token: Token | None, marks_last: bool
-) -> WatchEvent | None:
+def _event(core: Core, received: ServerSentEvent, token: Token | None) -> WatchEvent | None:
     """Decodes an event. Returns None for unknown event types."""
     if received.event == "error":
         raise _stream_error(core, received, token)
@@ -373,9 +360,8 @@ def _event(
         document = _json.load_object(received.data, core.options.parse_float)
         entry = None if received.event == "bookmark" else document
         event = {"kind": received.event, "revision": document.get("revision"), "entry": entry}
-        if marks_last:
-            # Event IDs have a leading zero, except for the last event of a revision.
-            event["_complete"] = received.id.isdigit() and not received.id.startswith("0")
+        # Event IDs have a leading zero, except for the last event of a revision.
+        event["_complete"] = received.id.isdigit() and not received.id.startswith("0")
         event["_members_changed"] = document.get("members_changed") is True
         event["_allows_fallback"] = document.get("allows_fallback") is True
         return _decode_event({**event, "_report": document.get("report") is True})

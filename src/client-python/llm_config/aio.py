@@ -388,7 +388,7 @@ class AsyncClient:
         changed and `force` is not set. The rest of the rollout ignores the clients that use
         `ignored_tokens`, which are token names or IDs.
         """
-        document = {"id": id, "force": force or None, "ignored_tokens": ignored_tokens or None}
+        document = {"id": id, "force": force or None, "ignored_tokens": ignored_tokens}
         return await self._write_rollout(namespace, key, "resume", env, document, write)
 
     async def promote_rollout(

@@ -389,7 +389,7 @@ class Client:
         changed and `force` is not set. The rest of the rollout ignores the clients that use
         `ignored_tokens`, which are token names or IDs.
         """
-        document = {"id": id, "force": force or None, "ignored_tokens": ignored_tokens or None}
+        document = {"id": id, "force": force or None, "ignored_tokens": ignored_tokens}
         return self._write_rollout(namespace, key, "resume", env, document, write)
 
     def promote_rollout(

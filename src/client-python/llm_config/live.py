@@ -11,7 +11,6 @@ from typing import Any
 from ._follow import Updater
 from ._follow_namespace import NamespaceUpdater
 from ._runner import TaskRunner, ThreadRunner
-from ._snapshot import Snapshot as Snapshot
 from ._snapshot import T
 from ._view import View
 from .aio import AsyncClient

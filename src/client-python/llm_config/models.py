@@ -97,7 +97,7 @@ class Resolved:
     cluster: str = field(default="", compare=False)
     """The cluster ID, or an empty string if the node does not report it."""
     versions: Mapping[str, int] = field(default_factory=dict)
-    """The entry version of each value. Empty if the node is too old to report versions."""
+    """The entry version of each value."""
     namespaces: Mapping[str, str] = field(default_factory=dict)
     """The layer that each value comes from. Empty if layers are not used."""
     rollout_ids: Mapping[str, int] = field(default_factory=dict)
@@ -295,8 +295,8 @@ class WatchEvent:
     kind: Literal["set", "delete", "bookmark"]
     revision: int
     entry: Entry | None = None
-    _complete: bool | None = field(default=None, repr=False, compare=False)
-    """Whether this is the last event of its revision. None if the node does not report it."""
+    _complete: bool = field(default=False, repr=False, compare=False)
+    """Whether this is the last event of its revision."""
     _report: bool = field(default=False, repr=False, compare=False)
     """Whether the node is requesting a client report."""
     _members_changed: bool = field(default=False, repr=False, compare=False)

@@ -214,9 +214,8 @@ class Node:
             "x-request-id": "r-1",
             "x-config-node": str(self.id),
             "x-config-revision": str(self.cluster.revision),
+            "x-config-cluster": self.cluster.id,
         }
-        if self.cluster.names_itself:
-            headers["x-config-cluster"] = self.cluster.id
         if self.cluster.leader is not None:
             headers["x-config-leader"] = str(self.cluster.leader)
         return headers
@@ -234,18 +233,10 @@ class Cluster:
         self.id = "cluster-1"
         #: TLS context for nodes that are started after it is set.
         self.tls: ssl.SSLContext | None = None
-        #: Whether to send the cluster ID header. 0.2 servers don't.
-        self.names_itself = True
-        #: Whether to include versions in resolve responses. Older nodes don't.
-        self.names_versions = True
-        #: Whether entries have rollout IDs. With older nodes, they don't.
+        #: False simulates rollouts that were stored before rollouts had IDs.
         self.has_rollout_ids = True
-        #: Whether resolve responses can list overridden entries. With older nodes, they can't.
+        #: False keeps overridden entries unknown to the client, as in a cache file.
         self.lists_overridden = True
-        #: Whether nodes can withhold secrets. Older nodes can't.
-        self.withholds_secrets = True
-        #: Whether watch events mark plain writes. With older nodes, they don't.
-        self.allows_fallback = True
         #: The versions that plain writes created, by their `id`.
         self.plain_writes: dict[int, dict[str, Any]] = {}
         #: The number of erases. Each one makes the watches send a bookmark.
@@ -329,8 +320,7 @@ class Cluster:
         if self.has_rollout_ids and op["key"].startswith("rollout/") and "value" in op:
             entry["rollout_id"] = self.entries.get(address, {}).get("rollout_id", entry["version"])
         entry |= {name: op[name] for name in ("rollout_users", "rollout_guarded") if name in op}
-        is_plain_write = "value" in op and not entry["secret"] and not op.get("is_undo")
-        if is_plain_write and self.allows_fallback:
+        if "value" in op and not entry["secret"] and not op.get("is_undo"):
             self.plain_writes[id(entry)] = entry
         self.entries[address] = entry
         self.log.append((self.revision, "set" if "value" in op else "delete", entry))
@@ -421,13 +411,12 @@ class Cluster:
         """Masks, withholds or reveals a secret. Raises `PermissionError` if the request must fail."""
         if not (entry["secret"] and "value" in entry and request.params.get("reveal")):
             return masked(entry)
-        headers = request.headers if self.withholds_secrets else {}
-        listed = headers.get("x-config-secrets", "*")
+        listed = request.headers.get("x-config-secrets", "*")
         if listed == "*" or entry["key"] in map(unquote, listed.split(",")):
             scopes = {entry["namespace"], f"{entry['namespace']}:{entry['env']}"}
             if scopes.isdisjoint(self.unrevealable):
                 return entry
-            if "x-config-withhold" not in headers:
+            if "x-config-withhold" not in request.headers:
                 raise PermissionError
         return {**entry, "value": None}
 
@@ -497,24 +486,21 @@ class Cluster:
                 shown = self._shown(entry, request)
                 values[key], sources[key] = shown["value"], entry["env"]
                 versions[key] = entry["version"]
-        content: dict[str, Any] = {"values": values, "sources": sources}
+        content: dict[str, Any] = {"values": values, "sources": sources, "versions": versions}
         secret_keys = [key for key in values if resolved[key]["secret"]]
-        if secret_keys and self.withholds_secrets and "x-config-secrets" in request.headers:
+        if secret_keys and "x-config-secrets" in request.headers:
             content["secret_keys"] = secret_keys
         if len(layers) > 1:
             content["namespaces"] = {key: resolved[key]["namespace"] for key in values}
-        if self.names_versions:
-            content["versions"] = versions
-            ids = {key: resolved[key].get("rollout_id") for key in values}
-            if any(ids.values()):
-                content["rollout_ids"] = {key: ids[key] for key in ids if ids[key]}
-            users = {key: resolved[key].get("rollout_users") for key in values}
-            if any(users.values()):
-                content["rollout_users"] = {key: users[key] for key in users if users[key]}
-            if guarded := [key for key in values if resolved[key].get("rollout_guarded")]:
-                content["guarded_rollouts"] = guarded
-        is_new = self.lists_overridden and self.names_versions and self.names_itself
-        if is_new and request.headers.get("x-config-overridden") == "true":
+        ids = {key: resolved[key].get("rollout_id") for key in values}
+        if any(ids.values()):
+            content["rollout_ids"] = {key: ids[key] for key in ids if ids[key]}
+        users = {key: resolved[key].get("rollout_users") for key in values}
+        if any(users.values()):
+            content["rollout_users"] = {key: users[key] for key in users if users[key]}
+        if guarded := [key for key in values if resolved[key].get("rollout_guarded")]:
+            content["guarded_rollouts"] = guarded
+        if self.lists_overridden and request.headers.get("x-config-overridden") == "true":
             content["overridden"] = [
                 {name: entry[name] for name in ("namespace", "key", "version", "secret")}
                 | {"environment": entry["env"]}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import threading
 import time
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from llm_config import CacheError, Client, LiveConfig
 from llm_config._cache import CacheFile
@@ -108,3 +110,28 @@ def test_failed_save_keeps_old_file(
             cache.save(client.resolve("n"))
     assert saved_values(cache) == {"k": 1}
     assert os.listdir(tmp_path) == ["cache"]
+
+
+def test_starts_from_a_file_without_versions(cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "cache"
+    text = b"""{"namespace": "n", "environment": "base", "revision": 1,
+        "values": {"k": 1, "rollout/k": {"value": 2, "from": 1, "share": 100}},
+        "sources": {"k": "base", "rollout/k": "base"}}"""
+    CacheFile(file, namespace="n", env="base", reveal=False, key=None).write(text, "", 0.0)
+    cluster.close()
+    with Client(cluster.endpoints) as client, LiveConfig(client, "n", cache_file=file) as live:
+        snapshots = live.snapshot, live.snapshot_for("ada")
+    assert [each.values for each in snapshots] == [{"k": 1}, {"k": 2}]
+    assert [each.variant("k") for each in snapshots] == [None, None]
+
+
+def test_reads_a_file_that_is_marked_as_partial(tmp_path: Path) -> None:
+    cache = CacheFile(tmp_path / "cache", namespace="n", env="base", reveal=True, key=KEY)
+    plaintext = b"""{"namespace": "n", "env": "base", "reveal": "partial", "saved_at": 1.0}
+        {"namespace": "n", "environment": "base", "revision": 1,
+         "values": {"k": null}, "sources": {"k": "base"}, "secret_keys": ["k"]}"""
+    nonce = bytes(12)
+    body = nonce + AESGCM(KEY).encrypt(nonce, plaintext, cache._associated_data())
+    header = f"llm-config-cache 1 aes-256-gcm {hashlib.sha256(body).hexdigest()}\n"
+    cache.path.write_bytes(header.encode() + body)
+    assert saved_values(cache) == {"k": None}

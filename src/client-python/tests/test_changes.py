@@ -24,7 +24,7 @@ KEYS = ["a", "b", "rollout/a", "rollout/rollout/a"]
 ADDRESSES = list(itertools.product(["t/x", "m", "n"], KEYS, ENVIRONMENTS))
 
 
-@pytest.mark.parametrize("server", [pytest.param("real", marks=pytest.mark.cluster), "old"])
+@pytest.mark.parametrize("server", [pytest.param("real", marks=pytest.mark.cluster), "fake"])
 @pytest.mark.parametrize("seed", [1, 2])
 def test_local_resolution_matches_the_node(
     seed: int, server: str, cluster: Cluster, tmp_path: Path

@@ -131,6 +131,6 @@ def test_report_is_consistent_if_a_read_finds_a_conflict_meanwhile(
         rejections = live._table.rejections
         monkeypatch.setattr(live._table, "rejections", rejections_then_read)
         reports = [live._report(), live._report()]
-    # Older nodes only read the problem, so it must be sent together with the list.
+    # Nodes find the entries to fix from the problem, so it must be sent together with the list.
     problems = [bool(each.get("problem") or each.get("rejections")) for each in reports]
     assert problems == ["rejected_rollouts" in each for each in reports] == [False, True]

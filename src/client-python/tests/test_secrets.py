@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from llm_config import Client, InvalidOption, LiveConfig, LiveTenants
-from llm_config._cache import CacheFile
+from llm_config import Client, InvalidOption, LiveConfig
 
 from .fake import TIMEOUT, Cluster
 
-KEY = bytes(range(32))
 SECRET = {"namespace": "n", "key": "other", "value": "canary", "secret": True}
 
 
@@ -33,16 +30,3 @@ def test_withheld_secret_only_calls_on_change_if_it_hides_a_value(cluster: Clust
             cluster.change({**SECRET, "key": key})
             assert live.wait_for_revision(cluster.revision, TIMEOUT)
     assert [snapshot.values for snapshot in changes] == [{"k": None}, {}]
-
-
-@pytest.mark.parametrize(("kind", "namespace"), [(LiveConfig, "n"), (LiveTenants, "t/*,n")])
-@pytest.mark.parametrize(("listed", "reveal"), [("other", b"true"), ("key", b'"partial"')])
-def test_cache_file_with_a_withheld_secret_is_marked_for_older_releases(
-    cluster: Cluster, tmp_path: Path, kind: Any, namespace: str, listed: str, reveal: bytes
-) -> None:
-    cluster.change(SECRET)
-    file = tmp_path / "cache"
-    with Client(cluster.endpoints) as client:
-        kind(client, namespace, secrets=[listed], cache_file=file, cache_key=KEY).start().close()
-    cache = CacheFile(file, namespace=namespace, env="base", reveal=True, key=KEY)
-    assert b'"reveal": ' + reveal in cache._decrypt(file.read_bytes().partition(b"\n")[2])

@@ -168,20 +168,11 @@ def test_exit_is_reported_after_the_client_is_closed(cluster: Cluster, backend: 
     assert cluster.reports[-2].json()["exit"] == "expected"
 
 
-def test_new_rollout_options_are_only_sent_if_set(cluster: Cluster) -> None:
+def test_resume_rollout_sends_the_ignored_tokens(cluster: Cluster) -> None:
     cluster.script(lambda _: Reply(200, {"rollout": None, "proposal": None, "revision": 1}))
     with Client(cluster.endpoints) as client:
-        client.start_rollout("n", "k", 1, guarded=True)
-        client.start_rollout("n", "k", 1)
         client.resume_rollout("n", "k", ignored_tokens=["notebook"])
-        client.resume_rollout("n", "k", ignored_tokens=[])
-    bodies = [request.json() for request in cluster.writes()]
-    assert bodies == [
-        {"value": 1, "guarded": True},
-        {"value": 1},
-        {"ignored_tokens": ["notebook"]},
-        {},
-    ]
+    assert [request.json() for request in cluster.writes()] == [{"ignored_tokens": ["notebook"]}]
 
 
 def test_background_work_has_an_empty_context(cluster: Cluster, backend: str) -> None:

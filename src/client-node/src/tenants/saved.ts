@@ -1,7 +1,6 @@
 // The body of a multi-tenant cache file. The Python SDK uses the same format. Each distinct layer is
 // stored once, and is referenced by its index.
 
-import type { CacheBody } from "../cache.js";
 import { Malformed } from "../decode.js";
 import type { Entries } from "../entries.js";
 import type { Secrets } from "../secrets.js";
@@ -21,13 +20,13 @@ interface Document {
   shared: number;
   layers: Row[][];
   tenants: [name: string, own: number, valid: SavedState | null][];
-  /** Separate from the rows, because older releases reject a longer row. */
+  /** Separate from the rows, because a reader rejects a longer row. */
   rollout_users?: [layer: number, row: number, users: readonly string[]][];
   guarded_rollouts?: [layer: number, row: number][];
   secrets?: [layer: number, row: number][];
 }
 
-export function encodeSaved({ revision, shared, tenants }: Saved): CacheBody {
+export function encodeSaved({ revision, shared, tenants }: Saved): string {
   const indexes = new Map<Layer | Entries, number>();
   const index = (layer: Layer | Entries) => indexes.get(layer) ?? indexes.set(layer, indexes.size).size - 1;
   const document: Omit<Document, "layers"> = { revision, shared: index(shared), tenants: [] };
@@ -38,7 +37,6 @@ export function encodeSaved({ revision, shared, tenants }: Saved): CacheBody {
       valid ? [index(valid.own), index(valid.shared), valid.revision, valid.cluster] : null,
     ]);
   }
-  let hasWithheldSecret = false;
   const layers = [...indexes.keys()].map((each, at) => {
     const layer = typeof each === "string" ? each : compact(each);
     // Avoid parsing the layers in which no row ends with a list of users or a mark.
@@ -47,7 +45,6 @@ export function encodeSaved({ revision, shared, tenants }: Saved): CacheBody {
     rows.forEach((row, position) => {
       if (row[6] === SECRET) {
         (document.secrets ??= []).push([at, position]);
-        hasWithheldSecret ||= row[3] === "null";
       } else if (row[6]?.length) {
         (document.rollout_users ??= []).push([at, position, row[6]]);
       }
@@ -56,7 +53,7 @@ export function encodeSaved({ revision, shared, tenants }: Saved): CacheBody {
     });
     return layerOf(rows);
   });
-  return { text: `{"layers":[${layers}],${JSON.stringify(document).slice(1)}`, hasWithheldSecret };
+  return `{"layers":[${layers}],${JSON.stringify(document).slice(1)}`;
 }
 
 export function decodeSaved(body: string, cluster: string, empty: Entries, secrets: Secrets): Saved {

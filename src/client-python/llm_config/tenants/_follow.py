@@ -137,8 +137,7 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
     def _write_table(self, cache: CacheFile) -> None:
         age = time.monotonic() - (self._view._confirmed_at or self._view._loaded_at)
         saved = self._view._table.save()
-        is_partial = any(item.is_withheld for layer in saved.layers() for item in layer.values())
-        cache.write(_saved.encode(saved), saved.cluster, age, is_partial)
+        cache.write(_saved.encode(saved), saved.cluster, age)
 
 
 def _run_slice(sweep: Iterator[None]) -> bool:

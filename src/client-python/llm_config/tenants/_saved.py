@@ -10,7 +10,7 @@ Each distinct layer is stored once, and is referenced by its index:
      "secrets": [[LAYER, ROW], ...]}
 
 The last item of a tenant is its last valid state. The last three fields are optional. They are
-separate from the rows, because older releases reject a longer row. A withheld secret is `null`.
+separate from the rows, because a reader rejects a longer row. A withheld secret is `null`.
 """
 
 from __future__ import annotations

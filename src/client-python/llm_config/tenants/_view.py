@@ -90,7 +90,7 @@ class TenantView(Store[C, T]):
         return {name: rejection.error for name, rejection, _ in self._rejections().tenants}
 
     @property
-    def source(self) -> Literal["cluster", "cache"] | Literal["fallback"]:
+    def source(self) -> Literal["cluster", "cache", "fallback"]:
         """`"cluster"`, or `"cache"` or `"fallback"` after an offline start until a node responds."""
         return self._served_table().source
 
