@@ -92,8 +92,8 @@ groups:
           description: "99th percentile `{{ $labels.rpc }}` latency is {{ $value | humanizeDuration }}. Impact: writes are slow, and leader elections may occur. Rule out CPU starvation on both nodes, then check the network."
           runbook_url: docs/operations/runbooks/alerts.md#peercommunicationslow
       # StorageFailure covers a node that a full disk has paused, and NodeHasNoLeader covers one that is
-      # cut off. A member that runs 0.4 or isn't scraped doesn't report how long it is behind, so its
-      # lag is counted in entries. NodeDown covers unreachable peers.
+      # cut off. A member that isn't scraped doesn't report how long it is behind, so its lag is counted
+      # in entries. NodeDown covers unreachable peers.
       - alert: ReplicationLag
         expr: |
           llm_config_raft_behind_seconds{job="llm-config-manager"} > 0
@@ -103,10 +103,6 @@ groups:
             or
             max_over_time(llm_config_raft_has_leader{job="llm-config-manager"}[1m]) == 0
           )
-          or
-          instance:llm_config_raft_apply_lag:entries{job="llm-config-manager"} > 5000
-          unless on (job, cluster, instance)
-          llm_config_raft_behind_seconds{job="llm-config-manager"}
           or
           llm_config_raft_peer_lag_entries{job="llm-config-manager"} > 5000
           and

@@ -157,25 +157,10 @@ groups:
       - record: job_le:http_request_duration_seconds_bucket:rate5m
         expr: sum by (job, cluster, le) (rate(http_request_duration_seconds_bucket{job="llm-config-manager", route!="/api/v1/watch"}[5m]))
       # Resolves and single-entry reads and writes. The server selects these requests, and leaves out
-      # lists, exports and transactions because their latency depends on size. The second clause is
-      # for nodes on 0.3, whose routes no longer change. Aggregated across nodes so that one slow
-      # series does not determine the service's latency.
+      # lists, exports and transactions because their latency depends on size. Aggregated across
+      # nodes so that one slow node does not determine the service's latency.
       - record: job_protocol_le:entry_duration_seconds_bucket:rate5m
-        expr: |
-          sum by (job, cluster, le) (
-            rate(llm_config_request_duration_seconds_bucket{job="llm-config-manager", protocol="http"}[5m])
-            or on (job, cluster, instance)
-            rate(http_request_duration_seconds_bucket{job="llm-config-manager", route=~"/api/v1/configs/{ns}/{key}(/rollback/.*)?|/api/v1/openfeature/.*/flags/.*|/api/v1/resolve/{ns}"}[5m])
-          )
-        labels: {protocol: http}
-      - record: job_protocol_le:entry_duration_seconds_bucket:rate5m
-        expr: |
-          sum by (job, cluster, le) (
-            rate(llm_config_request_duration_seconds_bucket{job="llm-config-manager", protocol="grpc"}[5m])
-            or on (job, cluster, instance)
-            rate(grpc_request_duration_seconds_bucket{job="llm-config-manager", method=~"/llmconfig.v1.ConfigService/(Delete|Get|Resolve|Rollback|Set)"}[5m])
-          )
-        labels: {protocol: grpc}
+        expr: sum by (job, cluster, protocol, le) (rate(llm_config_request_duration_seconds_bucket{job="llm-config-manager"}[5m]))
       - record: job_le:http_entry_duration_seconds_bucket:rate5m
         expr: sum without (protocol) (job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", protocol="http"})
       - record: job_le:grpc_entry_duration_seconds_bucket:rate5m

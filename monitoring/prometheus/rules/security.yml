@@ -95,7 +95,7 @@ groups:
   - name: llm_config_certificates
     rules:
       # A short-lived certificate is always close to expiry, so the thresholds are capped at a fraction
-      # of its lifetime. cert-manager renews with a third left. Nodes on 0.4 don't report the lifetime.
+      # of its lifetime. cert-manager renews with a third left.
       - alert: CertificateExpiring
         expr: |
           tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 21 * 86400

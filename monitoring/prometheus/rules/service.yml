@@ -30,8 +30,7 @@ groups:
           description: "The node is rejecting {{ $value | humanize }} requests per second because a limit was reached, or is above 80% of its connection or watch limit. Impact: affected clients receive OVERLOADED and must retry, or have to wait for a connection. Check llm_config_overloaded_total by bound."
           runbook_url: docs/operations/runbooks/alerts.md#overloaded
       # Sum across nodes, because clients can move between them. Client names are not exported
-      # because /metrics is unauthenticated. Subtract the clients in development and staging, with `or`
-      # because an older node doesn't count them.
+      # because /metrics is unauthenticated. Subtract the clients in development and staging.
       - alert: ClientsRefuse
         expr: sum by (job, cluster) (llm_config_clients{job="llm-config-manager", state="refused"} or -llm_config_clients_preproduction{job="llm-config-manager", problem="refused"}) > 0
         for: 5m

@@ -129,8 +129,7 @@ groups:
           or
           26 * 3600 * group by (job, cluster) (last_over_time(backup_off_site_lag_seconds{job="llm-config-manager"}[5m]))
       # Prefer the leader, because a follower can be out of date. During an election or a restart, use
-      # the nodes' last reports, so that the alert doesn't resolve. While an upgrade from 0.3.0 is
-      # pending, the lag is unknown and every run uploads, so the age of the last backup applies instead.
+      # the nodes' last reports, so that the alert doesn't resolve. A negative lag means that it is unknown.
       - record: job:backup_off_site_lag:seconds
         expr: |
           (
@@ -138,12 +137,6 @@ groups:
             or
             max by (job, cluster) (last_over_time(backup_off_site_lag_seconds{job="llm-config-manager"}[5m]))
           ) >= 0
-          or
-          time() - max by (job, cluster) (backup_last_taken_timestamp_seconds{job="llm-config-manager"})
-          and
-          max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"}) < 0
-          and
-          job:backup_off_site_lag_limit:seconds{job="llm-config-manager"} == 300
       - alert: OffSiteBackupBehind
         expr: job:backup_off_site_lag:seconds{job="llm-config-manager"} > job:backup_off_site_lag_limit:seconds{job="llm-config-manager"}
         for: 5m

@@ -199,14 +199,14 @@ tests:
   - name: HighLatency over HTTP and its early warning
     interval: 15s
     input_series:
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+90x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", route="/api/v1/configs/{ns}/{key}", le="0.2"}', values: '0+90x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", route="/api/v1/configs/{ns}/{key}", le="0.5"}', values: '0+100x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+100x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+90x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", route="/api/v1/configs/{ns}/{key}", le="0.2"}', values: '0+100x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", route="/api/v1/configs/{ns}/{key}", le="0.5"}', values: '0+100x300'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="http", le="0.1"}', values: '0+90x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="http", le="0.2"}', values: '0+90x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="http", le="0.5"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="http", le="+Inf"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="http", le="0.1"}', values: '0+90x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="http", le="0.2"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="http", le="0.5"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="http", le="+Inf"}', values: '0+100x300'}
     promql_expr_test:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="HighLatency", severity="info", protocol="http", alertstate="firing"})
         eval_time: 4m45s
@@ -224,14 +224,14 @@ tests:
   - name: HighLatency over gRPC
     interval: 15s
     input_series:
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", method="/llmconfig.v1.ConfigService/Get", le="0.1"}', values: '0+90x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", method="/llmconfig.v1.ConfigService/Get", le="0.2"}', values: '0+90x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", method="/llmconfig.v1.ConfigService/Get", le="0.5"}', values: '0+100x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", method="/llmconfig.v1.ConfigService/Get", le="+Inf"}', values: '0+100x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", method="/llmconfig.v1.ConfigService/Get", le="0.1"}', values: '0+90x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", method="/llmconfig.v1.ConfigService/Get", le="0.2"}', values: '0+100x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", method="/llmconfig.v1.ConfigService/Get", le="0.5"}', values: '0+100x300'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", method="/llmconfig.v1.ConfigService/Get", le="+Inf"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="grpc", le="0.1"}', values: '0+90x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="grpc", le="0.2"}', values: '0+90x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="grpc", le="0.5"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud", protocol="grpc", le="+Inf"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="grpc", le="0.1"}', values: '0+90x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="grpc", le="0.2"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="grpc", le="0.5"}', values: '0+100x300'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet", protocol="grpc", le="+Inf"}', values: '0+100x300'}
     promql_expr_test:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="HighLatency", severity="warning", protocol="grpc", alertstate="firing"})
         eval_time: 9m45s

@@ -69,10 +69,6 @@ tests:
       - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="loud", instance="1"}', values: '1x9'}
       - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="loud-none", instance="1"}', values: '1x9'}
       - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="loud-none", instance="1"}', values: '93000+240x9'}
-      - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="loud-upgrade", instance="1"}', values: '1x9'}
-      - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="loud-upgrade", instance="1"}', values: '-1x9'}
-      - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="loud-upgrade", instance="1"}', values: '1x9'}
-      - {series: 'backup_last_taken_timestamp_seconds{job="llm-config-manager", cluster="loud-upgrade", instance="1"}', values: '1x9'}
       - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="quiet-idle", instance="1"}', values: '1x9'}
       - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="quiet-idle", instance="1"}', values: '0x9'}
       - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="quiet-idle", instance="1"}', values: '1x9'}
@@ -80,10 +76,6 @@ tests:
       - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="quiet-nightly", instance="1"}', values: '1x9'}
       - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="quiet-nightly", instance="1"}', values: '0+240x9'}
       - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="quiet-nightly", instance="1"}', values: '0x9'}
-      - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="quiet-upgrade", instance="1"}', values: '1x9'}
-      - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="quiet-upgrade", instance="1"}', values: '-1x9'}
-      - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="quiet-upgrade", instance="1"}', values: '1x9'}
-      - {series: 'backup_last_taken_timestamp_seconds{job="llm-config-manager", cluster="quiet-upgrade", instance="1"}', values: '0+240x9'}
       - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="quiet-idle", instance="2"}', values: '0+240x9'}
     promql_expr_test:
       - expr: group by (cluster) (ALERTS{alertname="OffSiteBackupBehind", severity="warning", alertstate="firing"})
@@ -91,7 +83,7 @@ tests:
         exp_samples: []
       - expr: group by (cluster) (ALERTS{alertname="OffSiteBackupBehind", severity="warning", alertstate="firing"})
         eval_time: 24m
-        exp_samples: [{labels: '{cluster="loud"}', value: 1}, {labels: '{cluster="loud-none"}', value: 1}, {labels: '{cluster="loud-upgrade"}', value: 1}]
+        exp_samples: [{labels: '{cluster="loud"}', value: 1}, {labels: '{cluster="loud-none"}', value: 1}]
 
   - name: BackupTooOld for a CronJob with a custom or truncated name
     interval: 4m

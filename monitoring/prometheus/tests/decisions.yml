@@ -87,10 +87,10 @@ tests:
   - name: slow writes with 1000 times as many reads
     interval: 30s
     input_series:
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+30000x80'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}", le="0.2"}', values: '0+30000x80'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+30030x80'}
-      - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}"}', values: '0+30030x80'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", protocol="http", le="0.1"}', values: '0+30000x80'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", protocol="http", le="0.2"}', values: '0+30000x80'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", protocol="http", le="+Inf"}', values: '0+30030x80'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="c", instance="1", protocol="http"}', values: '0+30030x80'}
       - {series: 'llm_config_raft_proposal_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", le="0.5"}', values: '0x80'}
       - {series: 'llm_config_raft_proposal_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", le="1"}', values: '0+30x80'}
       - {series: 'llm_config_raft_proposal_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", le="+Inf"}', values: '0+30x80'}

@@ -65,11 +65,11 @@ tests:
       - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}", le="0.5"}', values: '0+0.5x120'}
       - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}", le="+Inf"}', values: '0+0.5x120'}
       - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}"}', values: '0+0.5x120'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0x120'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}/{key}", le="0.2"}', values: '0x120'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}/{key}", le="0.5"}', values: '0+0.5x120'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+0.5x120'}
-      - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="slow", route="/api/v1/configs/{ns}/{key}"}', values: '0+0.5x120'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", protocol="http", le="0.1"}', values: '0x120'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", protocol="http", le="0.2"}', values: '0x120'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", protocol="http", le="0.5"}', values: '0+0.5x120'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="slow", protocol="http", le="+Inf"}', values: '0+0.5x120'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="slow", protocol="http"}', values: '0+0.5x120'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="few", route="/api/v1/configs/{ns}/{key}", status="200"}', values: '0+0.8x120'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="few", route="/api/v1/configs/{ns}/{key}", status="503"}', values: '0+0.2x120'}
       - {series: 'config_operations_total{job="llm-config-manager", cluster="few", instance="1", operation="get"}', values: '0+1x120'}

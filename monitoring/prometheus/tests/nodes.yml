@@ -250,15 +250,15 @@ tests:
         eval_time: 15m
         exp_samples: [{labels: 'job:http_success_rate:5m{job="llm-config-manager", cluster="broken"}', value: 0}]
 
-  - name: one slow route on one node does not determine service latency
+  - name: one slow node does not determine service latency
     interval: 30s
     input_series:
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+97x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}", le="0.2"}', values: '0+97x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+97x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="2", route="/api/v1/audit", le="0.1"}', values: '0x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="2", route="/api/v1/audit", le="0.2"}', values: '0x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="2", route="/api/v1/audit", le="+Inf"}', values: '0+3x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", protocol="http", le="0.1"}', values: '0+97x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", protocol="http", le="0.2"}', values: '0+97x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="1", protocol="http", le="+Inf"}', values: '0+97x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="2", protocol="http", le="0.1"}', values: '0x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="2", protocol="http", le="0.2"}', values: '0x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", instance="2", protocol="http", le="+Inf"}', values: '0+3x60'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertname="HighLatency"})
         eval_time: 25m

@@ -154,12 +154,8 @@ tests:
     input_series:
       - {series: 'llm_config_raft_peer_lag_entries{job="llm-config-manager", cluster="loud", instance="1", peer="2"}', values: '6000x300'}
       - {series: 'llm_config_raft_peer_reachable{job="llm-config-manager", cluster="loud", instance="1", peer="2"}', values: '1x300'}
-      - {series: 'llm_config_raft_committed_index{job="llm-config-manager", cluster="loud", instance="3"}', values: '16000x300'}
-      - {series: 'llm_config_raft_applied_index{job="llm-config-manager", cluster="loud", instance="3"}', values: '10000x300'}
       - {series: 'llm_config_raft_peer_lag_entries{job="llm-config-manager", cluster="quiet", instance="1", peer="2"}', values: '4000x300'}
       - {series: 'llm_config_raft_peer_reachable{job="llm-config-manager", cluster="quiet", instance="1", peer="2"}', values: '1x300'}
-      - {series: 'llm_config_raft_committed_index{job="llm-config-manager", cluster="quiet", instance="3"}', values: '14000x300'}
-      - {series: 'llm_config_raft_applied_index{job="llm-config-manager", cluster="quiet", instance="3"}', values: '10000x300'}
       - {series: 'llm_config_raft_peer_lag_entries{job="llm-config-manager", cluster="quiet-down", instance="1", peer="2"}', values: '6000x300'}
       - {series: 'llm_config_raft_peer_reachable{job="llm-config-manager", cluster="quiet-down", instance="1", peer="2"}', values: '0x300'}
     promql_expr_test:
@@ -168,7 +164,7 @@ tests:
         exp_samples: []
       - expr: group by (job, cluster, instance) (ALERTS{alertname="ReplicationLag", severity="warning", alertstate="firing"})
         eval_time: 5m30s
-        exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud", instance="3"}', value: 1}]
+        exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
 
   - name: ClockWrong
     interval: 15s

@@ -13,17 +13,17 @@ tests:
       - {series: 'http_requests_total{job="llm-config-manager", cluster="loud", status="500"}', values: '0+900x50'}
       - {series: 'grpc_requests_total{job="llm-config-manager", cluster="loud-grpc", code="OK"}', values: '0+99100x50'}
       - {series: 'grpc_requests_total{job="llm-config-manager", cluster="loud-grpc", code="INTERNAL"}', values: '0+900x50'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+550x50'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+1000x50'}
-      - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow", route="/api/v1/configs/{ns}/{key}"}', values: '0+1000x50'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", method="/llmconfig.v1.ConfigService/Get", le="0.1"}', values: '0+550x50'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", method="/llmconfig.v1.ConfigService/Get", le="+Inf"}', values: '0+1000x50'}
-      - {series: 'grpc_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow-grpc", method="/llmconfig.v1.ConfigService/Get"}', values: '0+1000x50'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", protocol="http", le="0.1"}', values: '0+550x50'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", protocol="http", le="+Inf"}', values: '0+1000x50'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow", protocol="http"}', values: '0+1000x50'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", protocol="grpc", le="0.1"}', values: '0+550x50'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", protocol="grpc", le="+Inf"}', values: '0+1000x50'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow-grpc", protocol="grpc"}', values: '0+1000x50'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="quiet", status="200"}', values: '0+99600x50'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="quiet", status="500"}', values: '0+400x50'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+800x50'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+1000x50'}
-      - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="quiet-slow", route="/api/v1/configs/{ns}/{key}"}', values: '0+1000x50'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", protocol="http", le="0.1"}', values: '0+800x50'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", protocol="http", le="+Inf"}', values: '0+1000x50'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="quiet-slow", protocol="http"}', values: '0+1000x50'}
       # Seven failures in an hour at low traffic.
       - {series: 'http_requests_total{job="llm-config-manager", cluster="quiet-few", status="200"}', values: '0+1x50'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="quiet-few", status="500"}', values: '0+0.06x50'}

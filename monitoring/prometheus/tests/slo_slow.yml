@@ -15,17 +15,17 @@ tests:
       - {series: 'http_requests_total{job="llm-config-manager", cluster="loud", status="500"}', values: '0+150x60'}
       - {series: 'grpc_requests_total{job="llm-config-manager", cluster="loud-grpc", code="OK"}', values: '0+99850x60'}
       - {series: 'grpc_requests_total{job="llm-config-manager", cluster="loud-grpc", code="INTERNAL"}', values: '0+150x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+920x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+1000x60'}
-      - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow", route="/api/v1/configs/{ns}/{key}"}', values: '0+1000x60'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", method="/llmconfig.v1.ConfigService/Get", le="0.1"}', values: '0+920x60'}
-      - {series: 'grpc_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", method="/llmconfig.v1.ConfigService/Get", le="+Inf"}', values: '0+1000x60'}
-      - {series: 'grpc_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow-grpc", method="/llmconfig.v1.ConfigService/Get"}', values: '0+1000x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", protocol="http", le="0.1"}', values: '0+920x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow", protocol="http", le="+Inf"}', values: '0+1000x60'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow", protocol="http"}', values: '0+1000x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", protocol="grpc", le="0.1"}', values: '0+920x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="loud-slow-grpc", protocol="grpc", le="+Inf"}', values: '0+1000x60'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="loud-slow-grpc", protocol="grpc"}', values: '0+1000x60'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="quiet", status="200"}', values: '0+99930x60'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="quiet", status="500"}', values: '0+70x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0+967x60'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+1000x60'}
-      - {series: 'http_request_duration_seconds_count{job="llm-config-manager", cluster="quiet-slow", route="/api/v1/configs/{ns}/{key}"}', values: '0+1000x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", protocol="http", le="0.1"}', values: '0+967x60'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="quiet-slow", protocol="http", le="+Inf"}', values: '0+1000x60'}
+      - {series: 'llm_config_request_duration_seconds_count{job="llm-config-manager", cluster="quiet-slow", protocol="http"}', values: '0+1000x60'}
     promql_expr_test:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="ErrorBudgetBurnSlow", severity="warning", alertstate="firing"})
         eval_time: 56m

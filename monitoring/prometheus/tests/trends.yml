@@ -8,10 +8,10 @@ tests:
   - name: latency doubles, hit rate halves, and traffic triples
     interval: 4m
     input_series:
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", route="/api/v1/configs/{ns}/{key}", le="0.1"}', values: '0x2550'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", route="/api/v1/configs/{ns}/{key}", le="0.2"}', values: '0+100x2520 252000+0x29'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", route="/api/v1/configs/{ns}/{key}", le="0.3"}', values: '0+100x2520 252100+100x29'}
-      - {series: 'http_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", route="/api/v1/configs/{ns}/{key}", le="+Inf"}', values: '0+100x2520 252100+100x29'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", protocol="http", le="0.1"}', values: '0x2550'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", protocol="http", le="0.2"}', values: '0+100x2520 252000+0x29'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", protocol="http", le="0.3"}', values: '0+100x2520 252100+100x29'}
+      - {series: 'llm_config_request_duration_seconds_bucket{job="llm-config-manager", cluster="c", protocol="http", le="+Inf"}', values: '0+100x2520 252100+100x29'}
       - {series: 'cache_hits_total{job="llm-config-manager", cluster="c", tier="l1"}', values: '0+90x2520 226845+45x29'}
       - {series: 'cache_misses_total{job="llm-config-manager", cluster="c", tier="l1"}', values: '0+10x2520 25255+55x29'}
       - {series: 'http_requests_total{job="llm-config-manager", cluster="c", status="200"}', values: '0+240x2520 605520+720x29'}

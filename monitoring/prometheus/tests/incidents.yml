@@ -1,4 +1,4 @@
-# Incidents for which the rules of 0.4 gave the right result, and which a correction in 0.5 could have changed.
+# Incidents that involve several nodes or alerts, where a rule must neither miss the problem nor invent one.
 rule_files:
   - ../rules/recording.yml
   - ../rules/slo.yml
@@ -11,12 +11,6 @@ tests:
   - name: the leader reports a lagging member that reports nothing itself
     interval: 1m
     input_series:
-      # The leader is upgraded, and node 2 still runs 0.4.
-      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="mixed", instance="1"}', values: '0x7'}
-      - {series: 'llm_config_raft_members{job="llm-config-manager", cluster="mixed", instance="1"}', values: '2x7'}
-      - {series: 'llm_config_raft_members{job="llm-config-manager", cluster="mixed", instance="2"}', values: '2x7'}
-      - {series: 'llm_config_raft_peer_lag_entries{job="llm-config-manager", cluster="mixed", instance="1", peer="2"}', values: '6000x7'}
-      - {series: 'llm_config_raft_peer_reachable{job="llm-config-manager", cluster="mixed", instance="1", peer="2"}', values: '1x7'}
       # Node 2 is a read replica in another region, which this Prometheus doesn't scrape.
       - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="remote", instance="1"}', values: '0x7'}
       - {series: 'llm_config_raft_members{job="llm-config-manager", cluster="remote", instance="1"}', values: '2x7'}
@@ -26,7 +20,6 @@ tests:
       - expr: group by (cluster, peer) (ALERTS{alertname="ReplicationLag", alertstate="firing"})
         eval_time: 6m
         exp_samples:
-          - {labels: '{cluster="mixed", peer="2"}', value: 1}
           - {labels: '{cluster="remote", peer="2"}', value: 1}
 
   - name: repeated outages page, although each is too short for QuorumLost
