@@ -10,9 +10,6 @@ metadata:
     app.kubernetes.io/instance: llm-config-manager
     app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: kubectl
-  annotations:
-    # The bootstrap Job recognizes a first installation by this annotation and a generation of 1.
-    llm-config/keeps-record: "true"
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: IfHealthyBudget
@@ -21,6 +18,3 @@ spec:
       app.kubernetes.io/name: llm-config-manager
       app.kubernetes.io/instance: llm-config-manager
       app.kubernetes.io/component: node
-    # Matches every server pod. Older charts don't have this, so upgrading them increments the generation.
-    matchExpressions:
-      - {key: statefulset.kubernetes.io/pod-name, operator: Exists}

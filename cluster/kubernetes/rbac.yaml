@@ -21,11 +21,6 @@ rules:
     resources: [configmaps]
     resourceNames: [llm-config-manager-cluster]
     verbs: [get, create, patch, delete]
-  # Shows whether the installation began with an older chart, which might not have recorded its cluster.
-  - apiGroups: [policy]
-    resources: [poddisruptionbudgets]
-    resourceNames: [llm-config-manager]
-    verbs: [get]
   # The headless Service and this Role own the ConfigMap, so that uninstalling deletes it.
   - apiGroups: [""]
     resources: [services]

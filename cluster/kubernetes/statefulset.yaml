@@ -41,7 +41,7 @@ spec:
         app.kubernetes.io/version: 0.6.0
         app.kubernetes.io/component: node
       annotations:
-        checksum/config: 3661d15b50176898961e0257fd3db40ba73ddb900f3809d16e296a2015ef465a
+        checksum/config: 316dd32702b84c3b71a5219987b546adfc6102510a78fa4e2148db4ce0fe981d
     spec:
       serviceAccountName: llm-config-manager
       # Service link variables could collide with the LLM_CONFIG_* options.

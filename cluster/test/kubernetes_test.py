@@ -38,14 +38,12 @@ NODE = {
 ALL = {"monitoring": {name: {"enabled": True} for name in ("serviceMonitor", "prometheusRule", "dashboards")}}
 ANY_PEER = "any address"
 HOSTS = "llm-config-manager-{}.llm-config-manager-headless.llm-config.svc.cluster.local"
-INITIAL_CLUSTER = ",".join(f"{i + 1}={HOSTS.format(i)}:50061" for i in range(3))
 # Enables every optional feature of the chart.
 FULL = {
     **ALL,
     "image": {"repository": "registry.example/llm-config-manager", "digest": "sha256:" + "0" * 64},
     "imagePullSecrets": [{"name": "registry"}],
     "replicas": 5,
-    "disks": {"1": 1, "4": 2},
     "config": {"cache-bytes": "256MiB", "log-format": "json"},
     "auth": {"jobTokenSecret": "jobs", "joinTokenSecret": "join", "serviceAccounts": True,
              "extraIssuers": {"ci": {"issuer": "https://ci.example", "audience": "a"}, "kubernetes": {"audience": "b"}}},
@@ -71,7 +69,6 @@ FULL = {
     "serviceAccount": {"annotations": {"a": "b"}},
 }
 OPEN = {"auth": {"enabled": False}, "secrets": {"masterKeySecret": ""}}
-RESTORE = {"restore": {"file": "a.backup", "token": "t"}}
 S3 = {"backup": {"s3": {"url": "s3://bucket/prefix", "endpoint": "https://s3.example", "region": "north",
                         "credentialsSecret": "s3"}}}
 OFF_SITE = {"backup": {"enabled": False, "offSite": {**S3["backup"]["s3"], "url": "s3://bucket/leader", "caSecret": "ca"}}}
@@ -84,14 +81,9 @@ SLACK = {"slackConfigs": [{"apiURL": {"name": "channels", "key": "slack-url"}}]}
 ALERTING = {"monitoring": {"prometheusRule": {"enabled": True}, "runbookBaseUrl": "https://git.example/main/",
                            "alertmanagerConfig": {"enabled": True, "receivers": {"team": SLACK}}}}
 NO_RBAC = {"rbac": {"create": False}, "auth": {"joinTokenSecret": "join"}}
-# `helm upgrade --reuse-values` doesn't add defaults for values introduced after 0.2.
-VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "containerSecurityContext": None,
-              "auth": {"joinTokenSecret": None, "serviceAccounts": None, "extraIssuers": None},
-              "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None, "apiServer": None},
-              **dict.fromkeys(["rbac", "ingress", "commonLabels", "affinity", "extraVolumes", "extraVolumeMounts"]),
-              "shutdown": {"quorumWaitSeconds": None}, "jobs": None,
-              "backup": dict.fromkeys(["s3", "frequentSchedule", "offSite", "deadlineSeconds"]),
-              "restore": {"from": None}, "monitoring": dict.fromkeys(["dashboards", "alertmanagerConfig", "runbookBaseUrl"])}
+# A key without a value in a values file removes the chart's default.
+EMPTY_SECTIONS = {**dict.fromkeys(["ingress", "commonLabels", "affinity", "extraEnv", "extraVolumes", "jobs"]),
+                  "backup": dict.fromkeys(["s3", "offSite"]), "monitoring": dict.fromkeys(["dashboards", "alertmanagerConfig"])}
 
 
 def helm(values, *extra_args, chart=CHART):
@@ -191,7 +183,7 @@ def consistency_errors(documents):
             claim = volume.get("persistentVolumeClaim", {}).get("claimName")
             if claim and ("PersistentVolumeClaim", claim) not in names:
                 problems.append(f"no claim {claim}")
-        for container in spec["containers"] + spec.get("initContainers", []):
+        for container in spec["containers"]:
             problems += [f"no volume {m['name']}" for m in container.get("volumeMounts", []) if m["name"] not in volumes]
             # Helm 4 uses server-side apply, which rejects a list in which two entries have the same key.
             for field, key in ("env", "name"), ("volumeMounts", "mountPath"), ("ports", "containerPort"):
@@ -252,12 +244,12 @@ def consistency_errors(documents):
 
 class Manifests(unittest.TestCase):
     def test_manifests_are_valid_and_consistent(self):
-        cases = {"defaults": {}, "all": ALL, "full": FULL, "restore": {**FULL, **RESTORE},
+        cases = {"defaults": {}, "all": ALL, "full": FULL,
                  "maintenance": {"maintenance": True, **LATEST}, "one": {"replicas": 1}, "no RBAC": {**NO_RBAC, **LATEST},
                  "bare": {"backup": {"enabled": False}, "networkPolicy": {"enabled": False}}, "open": OPEN,
-                 "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST}, "0.2 values": VALUES_0_2,
+                 "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST},
                  "alerting": ALERTING, "off-site": {**OFF_SITE, **LATEST}, "jobs": {**OPEN, **JOBS},
-                 "two CA bundles": {**OFF_SITE, **JOBS, **LATEST}}
+                 "two CA bundles": {**OFF_SITE, **JOBS, **LATEST}, "empty sections": EMPTY_SECTIONS}
         for name, values in cases.items():
             documents = render(values)
             for document in documents:
@@ -511,7 +503,7 @@ class Guarantees(unittest.TestCase):
 
     def test_only_config_changes_restart_pods(self):
         template = lambda values: find_one(render(values), "StatefulSet")["spec"]["template"]
-        for values in {"replicas": 1}, {"replicas": 9}, {"disks": {"7": 1}}, S3, LATEST, VALUES_0_2:
+        for values in {"replicas": 1}, {"replicas": 9}, S3, LATEST, EMPTY_SECTIONS:
             self.assertEqual(template(values), self.set["template"], values)
         self.assertNotEqual(template({"config": {"cache-bytes": "1GiB"}}), self.set["template"])
 
@@ -561,7 +553,7 @@ class Guarantees(unittest.TestCase):
     def test_allows_openshift_dns(self) -> None:
         # OpenShift's DNS pods listen on 5353, and a policy applies to the pod's port, not to the Service's port 53.
         namespace = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "openshift-dns"}}}
-        for values in {}, {"networkPolicy": {"automaticEgress": False}}, VALUES_0_2:
+        for values in {}, {"networkPolicy": {"automaticEgress": False}}:
             for protocol in "UDP", "TCP":
                 with self.subTest(values, protocol=protocol):
                     self.assertEqual(egress_peers(values, 5353, protocol), [namespace])
@@ -622,17 +614,9 @@ class Guarantees(unittest.TestCase):
 
     def test_backup_deadline_is_configurable(self) -> None:
         s3 = S3["backup"]
-        for backup, seconds in ({}, 7200), (s3, 7200), (VALUES_0_2["backup"], 7200), ({**s3, "deadlineSeconds": 9}, 9):
+        for backup, seconds in ({}, 7200), (s3, 7200), ({**s3, "deadlineSeconds": 9}, 9):
             job = find_one(render({"backup": backup}), "CronJob")["spec"]["jobTemplate"]["spec"]
             self.assertEqual(job["activeDeadlineSeconds"], seconds, backup)
-
-    def test_disruption_budget_identifies_a_first_installation(self) -> None:
-        budget = find_one(self.documents, "PodDisruptionBudget")
-        (annotation,) = budget["metadata"]["annotations"]
-        self.assertIn(f'"{annotation}"', (ROOT / "src/server/kubernetes/evidence.rs").read_text())
-        self.assertNotEqual(budget["spec"]["selector"], {"matchLabels": NODE}, "the spec must differ from chart 0.3.0")
-        for values in FULL, {"replicas": 1}, {"maintenance": True}:
-            self.assertEqual(find_one(render(values), "PodDisruptionBudget")["spec"], budget["spec"])
 
     def test_ingress_trusts_no_proxy_by_default(self) -> None:
         self.assertNotRegex(str(render({"ingress": FULL["ingress"]})), "(?i)trusted.proxies")
@@ -672,12 +656,8 @@ class Upgrades(unittest.TestCase):
         live = find_one(render({}), "StatefulSet") | {"status": {"readyReplicas": 3}}
         self.upgrade({"replicas": 1}, StatefulSet=live)
         self.upgrade({"replicas": 5, "image": {"tag": "new"}}, StatefulSet=live)
-        for values, changes, reason in [
-            ({"replicas": 1, "image": {"tag": "new"}}, {}, "could lose the quorum"),
-            ({"replicas": 1}, {"status": {"readyReplicas": 2}}, "could lose the quorum"),
-            ({"replicas": 5}, {"spec": {"replicas": 3, "template": {}}}, "upgrade with replicas=3"),
-        ]:
-            with self.subTest(values), self.assertRaisesRegex(AssertionError, reason):
+        for values, changes in [({"replicas": 1, "image": {"tag": "new"}}, {}), ({"replicas": 1}, {"status": {"readyReplicas": 2}})]:
+            with self.subTest(values), self.assertRaisesRegex(AssertionError, "could lose the quorum"):
                 self.upgrade(values, StatefulSet=live | changes)
 
     def test_rejects_default_placement_if_it_could_strand_a_pod(self) -> None:
@@ -693,7 +673,7 @@ class Upgrades(unittest.TestCase):
         manual = {"networkPolicy": {"automaticEgress": False}}
         live = {"data": {"token": "b2xk"}}
         generated = {**live, "metadata": {"annotations": {"llm-config/generated": "true"}}}
-        for values in {**manual, "bootstrap": {"enabled": False}}, {**manual, **RESTORE}, {"rbac": {"create": False}}:
+        for values in {**manual, "bootstrap": {"enabled": False}}, {"rbac": {"create": False}}:
             with self.subTest(values):
                 token = find_one(render(values), "Secret")["data"]["token"]
                 self.assertGreaterEqual(len(base64.b64decode(token)), 32)
@@ -704,14 +684,11 @@ class Upgrades(unittest.TestCase):
     def test_honors_explicit_backup_schedule(self) -> None:
         nightly = "17 2 * * *"
         s3 = S3["backup"]
-        # With `helm upgrade --reuse-values`, the defaults are those of the earlier chart.
-        reused = {**s3, "schedule": nightly, "frequentSchedule": None}
         for backup, schedule, is_frequent in [
             ({}, nightly, False),
             ({**s3, "schedule": nightly}, nightly, False),
             ({**s3, "frequentSchedule": "*/4 * * * *"}, "*/4 * * * *", True),
-            (reused, "*/2 * * * *", True),
-            ({**reused, "schedule": "@daily"}, "@daily", False),
+            (s3, "*/2 * * * *", True),
         ]:
             with self.subTest(backup):
                 job = find_one(render({"backup": backup}), "CronJob")["spec"]
@@ -724,30 +701,20 @@ class Upgrades(unittest.TestCase):
 
 class Values(unittest.TestCase):
     def test_install_notes(self):
-        cases = {"replicas=3": (0, 0), "bootstrap.enabled=false": (1, 0), "restore.file=a.backup,restore.token=t": (0, 3)}
-        for values, expected in cases.items():
+        for values, expected in ("replicas=3", 0), ("bootstrap.enabled=false", 1):
             notes = install_notes(values)
-            self.assertEqual((notes.count("llm-config-manager bootstrap"), notes.count("-c restore")), expected)
+            self.assertEqual(notes.count("llm-config-manager bootstrap"), expected)
             self.assertIn("resources.requests.memory=2Gi", notes)
 
-    def test_notes_warn_about_the_old_daily_schedule(self) -> None:
-        s3, daily = "backup.s3.url=s3://bucket/prefix", "backup.schedule=17 2 * * *"
-        for values, warns in [
-            ([s3, daily], True),
-            ([s3], False),
-            ([daily], False),
-            ([s3, "backup.schedule=18 2 * * *"], False),
-            ([s3, daily, "backup.enabled=false"], False),
-            # These two still upload every two minutes: `helm upgrade --reuse-values`, and the leader's uploads.
-            ([s3, daily, "backup.frequentSchedule=null"], False),
-            ([s3, daily, "backup.offSite.url=s3://bucket/leader"], False),
-        ]:
-            with self.subTest(values):
-                notes = install_notes(",".join(values))
-                self.assertEqual("a restore can lose up to a day" in notes, warns)
-                self.assertEqual('set backup.schedule=""' in notes, warns)
-        advised = find_one(render(S3, "--set", daily, "--set", "backup.schedule="), "CronJob")
-        self.assertEqual(advised["spec"]["schedule"], "*/2 * * * *")
+    def test_removed_values_name_the_upgrade_step(self) -> None:
+        # `helm upgrade --reuse-values` passes the defaults of chart 0.6.0.
+        reused = {"founders": 3, "disks": {}, "restore": {"file": "", "token": ""}}
+        for values, names in [(reused, "disks, founders, restore.file, restore.token"), ({"disks": {"1": 1}}, "disks"),
+                              ({"restore": {"file": "a.backup"}}, "restore.file")]:
+            with self.subTest(names):
+                result = helm(values)
+                self.assertNotEqual(result.returncode, 0)
+                self.assertIn(f"removed: {names}. Save your values with `helm get values", result.stderr)
 
     def test_security_context_can_be_unset(self):
         ids = {"runAsUser": None, "runAsGroup": None, "fsGroup": None}
@@ -774,17 +741,12 @@ class Values(unittest.TestCase):
             "replica": ({"replica": 3}, "replica"),
             "routes without rules": ({"monitoring": {"alertmanagerConfig": {"enabled": True}}}, "prometheusRule.enabled"),
             "relative runbook URL": ({"monitoring": {"runbookBaseUrl": "docs/"}}, "runbookBaseUrl"),
-            "even initial member count": ({"founders": 2}, "founders"),
-            "too few replicas for restore.file": ({**RESTORE, "replicas": 2}, "raise replicas"),
             "replicas as string": ({"replicas": "3"}, "replicas"),
-            "generation out of range": ({"disks": {"1": 100}}, "disks"),
             "chart-managed option": ({"config": {"node-id": "1"}}, "config"),
             "unquoted number": ({"config": {"cache-bytes": 268435456}}, "cache-bytes"),
             "size without unit": ({"storage": {"size": "100"}}, "storage"),
-            "restore without token": ({"restore": {"file": "a.backup"}}, "restore.token"),
-            "restore file with directory": ({"restore": {"file": "a/b", "token": "x"}}, "restore"),
+            "backup name with directory": ({"restore": {"from": "a/b"}}, "restore"),
             "restore without bootstrap": ({**LATEST, "bootstrap": {"enabled": False}}, "requires the bootstrap Job"),
-            "two restores": ({"restore": {**RESTORE["restore"], "from": "latest"}}, "clear restore.file"),
             "S3 URL without scheme": ({"backup": {"s3": {"url": "bucket"}}}, "url"),
             "S3 endpoint without URL": ({"backup": {"s3": {"endpoint": "https://s3.example"}}}, "backup.s3.url"),
             "off-site CA without URL": ({"backup": {"offSite": {"caSecret": "ca"}}}, "backup.offSite.url"),
@@ -812,9 +774,8 @@ class Scripts(unittest.TestCase):
         tmp = tempfile.TemporaryDirectory()
         self.addCleanup(tmp.cleanup)
         self.tmp = Path(tmp.name)
-        self.data, self.inbox = self.tmp / "data", self.tmp / "inbox"
+        self.data = self.tmp / "data"
         self.data.mkdir()
-        self.inbox.mkdir()
         for name in "llm-config", "llm-config-manager":
             self.stub(name, 'echo "$@"')
 
@@ -825,30 +786,25 @@ class Scripts(unittest.TestCase):
         (self.tmp / name).write_text(f"#!/bin/sh\n{check}\n{body}\n")
         (self.tmp / name).chmod(0o755)
 
-    def pod(self, component, values, ordinal=0, init=False):
+    def run_pod(self, component, values, ordinal=0, **overrides):
         documents = render(values)
         files = find_one(documents, "ConfigMap", "llm-config-manager-node")["data"]
         for name, text in files.items():
             (self.tmp / name).write_text(text)
-        container = pod_specs(documents)[component]["initContainers" if init else "containers"][0]
+        container = pod_specs(documents)[component]["containers"][0]
         references = {"POD_NAME": f"llm-config-manager-{ordinal}", "LLM_CONFIG_JOIN": files["bootstrap-urls"],
-                      "JOB_NAME": "manual", "LLM_CONFIG_ZONE": ""}
+                      "LLM_CONFIG_ZONE": ""}
         environment = {e["name"]: e["value"] if "value" in e else references[e["name"]] for e in container["env"]}
         if "RAFT_TLS_DIR" in environment:
             environment["RAFT_TLS_DIR"] = str(self.tmp)
         command = [str(self.tmp / Path(word).name) if word.startswith("/etc/") else word for word in container["command"]]
-        return command, {**environment, "PATH": f"{self.tmp}:{os.environ['PATH']}", "DATA_DIR": str(self.data),
-                         "RESTORE_INBOX": str(self.inbox)}
-
-    def run_pod(self, component, values, ordinal=0, init=False, **environment):
-        command, defaults = self.pod(component, values, ordinal, init)
-        return subprocess.run(command, env={**defaults, **environment}, capture_output=True, text=True, timeout=60)
+        environment |= {"PATH": f"{self.tmp}:{os.environ['PATH']}", "DATA_DIR": str(self.data), **overrides}
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60)
 
     def test_node_id_comes_from_disk(self):
         self.assertIn("--node-id 2 ", self.run_pod("node", {}, 1).stdout)
-        self.assertIn("--node-id 102 ", self.run_pod("node", {"disks": {"1": 1}}, 1).stdout)
         (self.data / "identity").write_text("cluster_id=1\nnode_id=7\n")
-        self.assertIn("--node-id 7 ", self.run_pod("node", {"disks": {"1": 1}}, 1).stdout)
+        self.assertIn("--node-id 7 ", self.run_pod("node", {}, 1).stdout)
 
     def test_prefers_shared_peer_certificate(self):
         values = {"raftTls": {"secret": "peers"}}
@@ -928,15 +884,7 @@ class Scripts(unittest.TestCase):
         self.stub("llm-config", "echo 'error: UNAUTHENTICATED: token was revoked' >&2; exit 1")
         self.assertEqual(self.run_pod("bootstrap", LATEST).returncode, 0)
 
-    def test_older_image_never_bootstraps(self) -> None:
-        self.stub("llm-config-manager", '[ "$1" != kubernetes ] && echo "$@"')
-        self.assertEqual(self.run_pod("bootstrap", {}).stdout, "cluster list\n")
-
-    def test_frequent_backups_never_shorten_retention(self) -> None:
-        self.assertEqual(find_one(render(S3), "CronJob")["spec"]["schedule"], "*/2 * * * *")
-        for job, output in ("a-backup-28800136", "--keep 14"), ("a-backup-28800138", "skipping"), ("manual", "--keep 14"):
-            self.assertIn(output, self.run_pod("backup", S3, JOB_NAME=job).stdout)
-        self.stub("llm-config", 'echo "$@" --if-changed')
+    def test_frequent_backups_keep_days_instead_of_backups(self) -> None:
         self.assertIn("--if-changed --keep-days 14", self.run_pod("backup", S3).stdout)
         self.assertIn("--keep 14", self.run_pod("backup", {"backup": {**S3["backup"], "schedule": "@weekly"}}).stdout)
 
@@ -954,31 +902,6 @@ class Scripts(unittest.TestCase):
             cluster = {"cluster_id": "a", "leader_id": leader, "voters": voters, "voters_reachable": reachable, "quorum": 2}
             self.stub("llm-config", f"echo '{json.dumps({'cluster': cluster}, indent=2)}'")
             self.assertEqual(self.run_pod("test", {}, WAIT_SECONDS="0").returncode, code, cluster)
-
-    def test_restore_file_waits_for_upload_and_runs_once(self):
-        self.assertNotIn("bootstrap", pod_specs(render(RESTORE)))
-        self.assertIn("not an initial member", self.run_pod("node", RESTORE, 3, init=True).stdout)
-        command, environment = self.pod("node", RESTORE, 1, init=True)
-        waiting = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
-        self.addCleanup(waiting.kill)
-        self.assertIn("waiting for", waiting.stdout.readline())
-        (self.inbox / "a.backup").write_text("backup")
-        out, _ = waiting.communicate(timeout=60)
-        self.assertEqual(waiting.returncode, 0)
-        self.assertEqual(out.strip(), f"restore {self.inbox}/a.backup --data-dir {self.data} --node-id 2"
-                                      f" --initial-cluster {INITIAL_CLUSTER} --cluster-token t")
-        self.assertFalse((self.inbox / "a.backup").exists())
-        (self.data / "identity").write_text("existing node")
-        self.assertIn("already restored", self.run_pod("node", RESTORE, 1, init=True).stdout)
-        other = self.run_pod("node", RESTORE, 1, init=True, RESTORE_TOKEN="another restore")
-        self.assertEqual((other.returncode, other.stdout), (3, ""))
-        self.assertIn("delete PVC data-llm-config-manager-1", other.stderr)
-
-    def test_failed_restore_keeps_file_and_exit_code(self):
-        (self.inbox / "a.backup").write_text("cut")
-        self.stub("llm-config-manager", "exit 3")
-        self.assertEqual(self.run_pod("node", RESTORE, init=True).returncode, 3)
-        self.assertTrue((self.inbox / "a.backup").exists())
 
 
 if __name__ == "__main__":

@@ -43,20 +43,12 @@ clusterDomain: cluster.local
 ## @param replicas Number of pods, from 1 to 9. Nodes join and leave the cluster automatically when this value changes
 ##
 replicas: 3
-## @param founders Deprecated. Number of pods that `restore.file` is uploaded to (1, 3 or 5)
-##
-founders: 3
 
 bootstrap:
   ## @param bootstrap.enabled Run a Job that creates the cluster, unless this installation has created one before
   ## If disabled, create the cluster with `kubectl exec POD -- llm-config-manager bootstrap`.
   ##
   enabled: true
-
-## @param disks DEPRECATED. Makes a pod with an empty volume prefer the node ID ordinal + 1 + 100 * N, e.g. {"1": 1}
-## This is no longer needed, because the cluster assigns node IDs.
-##
-disks: {}
 
 ## @param config Additional options for `llm-config-manager serve`
 ## See cluster/llm-config.example.yaml for the available keys. Options managed by the chart cannot be overridden, and
@@ -426,13 +418,6 @@ restore:
   ## The backup is read from backup.offSite.url, backup.s3.url or the backup volume, in that order of preference.
   ##
   from: ""
-  ## @param restore.file DEPRECATED. Name of a backup file that each initial member waits for. Use restore.from instead
-  ##
-  file: ""
-  ## @param restore.token DEPRECATED. Unique identifier for a restore with restore.file
-  ## Use a new value for every restore, so that clusters restored from the same file have different identities.
-  ##
-  token: ""
 
 ## @param maintenance Start the pods without the server, e.g. to inspect a volume or run `recover` after quorum loss
 ##

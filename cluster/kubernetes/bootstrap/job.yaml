@@ -66,7 +66,6 @@ spec:
 
               installation() { llm-config-manager kubernetes "$@" --statefulset "$STATEFULSET" --restore-from "${RESTORE_FROM:-}"; }
 
-              # Usage: require_cluster ERROR
               require_cluster() {
                   for _ in 1 2 3 4 5 6; do
                       output=$(llm-config cluster list 2>&1) && echo "$output" && return
@@ -75,22 +74,19 @@ spec:
                       sleep 5
                   done
                   echo "$output" >&2
-                  echo "error: no cluster is ready, and $1" >&2
+                  echo "error: no cluster is ready, and nothing was restored; to restore this backup, set restored-from to an" \
+                      "empty string in the ConfigMap $STATEFULSET-cluster, delete this Job and sync again" >&2
                   exit 1
               }
 
               if [ -n "${STATEFULSET:-}" ]; then
-                  if ! llm-config-manager kubernetes --help >/dev/null 2>&1; then
-                      require_cluster "this image is too old to create one; use the image that matches the chart"
-                      exit 0
-                  fi
                   action=$(installation prepare ${GENERATE_JOIN_TOKEN:+--generate-join-token})
                   if [ "$action" != bootstrap ]; then
                       echo "skipping bootstrap, because this installation already has a cluster. If its volumes are lost, set" \
                           "restore.from, or run 'llm-config-manager bootstrap' in a server pod to start over without data"
                       if [ -n "${RESTORE_FROM:-}" ]; then
-                          echo "ignoring restore.from=$RESTORE_FROM, which was already restored or is left over from an older chart"
-                          require_cluster "nothing was restored; to restore this backup, set restored-from to an empty string in the ConfigMap $STATEFULSET-cluster, delete this Job and sync again"
+                          echo "ignoring restore.from=$RESTORE_FROM, because it hasn't changed since the last Job"
+                          require_cluster
                       fi
                       exit 0
                   fi

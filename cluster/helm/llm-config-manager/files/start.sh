@@ -11,8 +11,6 @@ ordinal=${POD_NAME##*-}
 # assigns another one if it has been used.
 if [ -e "$data_dir/identity" ]; then
     node_id=$(sed -n 's/^node_id=//p' "$data_dir/identity")
-elif [ -e "$config_dir/node-id-$ordinal" ]; then
-    node_id=$(cat "$config_dir/node-id-$ordinal")
 fi
 node_id=${node_id:-$((ordinal + 1))}
 

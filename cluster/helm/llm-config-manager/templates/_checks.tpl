@@ -1,17 +1,12 @@
 {{- /* Validates constraints between values, which the schema doesn't cover. The lookups in this file only reject
        unsafe changes, and never affect the manifests. */ -}}
 {{- define "lcm.check" -}}
+{{- include "lcm.checkRemovedValues" . -}}
 {{- if and .Values.auth.enabled (not .Values.auth.bootstrapTokenSecret) -}}
 {{- fail "auth.bootstrapTokenSecret is required: set it to a Secret that contains the initial admin token under the key `token` (generate a token with cluster/make-secrets.sh)" -}}
 {{- end -}}
 {{- if and .Values.tls.clientCertificates (not .Values.tls.secret) -}}
 {{- fail "tls.clientCertificates requires tls.secret: client certificates can only be used with TLS" -}}
-{{- end -}}
-{{- if and .Values.restore.file (not .Values.restore.token) -}}
-{{- fail "restore.token is required: use a value that is unique to this restore, such as the current date" -}}
-{{- end -}}
-{{- if and .Values.restore.file (lt (int .Values.replicas) (int .Values.founders)) -}}
-{{- fail "restore.file requires a pod for each initial member: raise replicas or lower founders" -}}
 {{- end -}}
 {{- range $key := list "s3" "offSite" -}}
 {{- $s3 := get $.Values.backup $key | default dict -}}
@@ -30,6 +25,17 @@
 {{- include "lcm.checkPlacement" . -}}
 {{- end -}}
 
+{{- /* The schema allows these keys, because its own error couldn't name the upgrade step. */ -}}
+{{- define "lcm.checkRemovedValues" -}}
+{{- $found := keys (pick .Values "disks" "founders") -}}
+{{- range keys (pick .Values.restore "file" "token") -}}
+{{- $found = append $found (print "restore." .) -}}
+{{- end -}}
+{{- if $found -}}
+{{- fail (printf "these values were removed: %s. Save your values with `helm get values -o yaml`, delete these keys, and pass the file with -f instead of reusing values. Existing nodes keep their IDs. To restore a backup, set restore.from" (sortAlpha $found | join ", ")) -}}
+{{- end -}}
+{{- end -}}
+
 {{- /* Rejects scaling that the running pods can't complete. */ -}}
 {{- define "lcm.checkScaling" -}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "lcm.fullname" .) -}}
@@ -37,9 +43,6 @@
 {{- $liveReplicas := int (dig "spec" "replicas" 0 $live) -}}
 {{- if and $liveReplicas (ne $replicas $liveReplicas) -}}
 {{- $pod := toJson $live.spec.template -}}
-{{- if not (contains "LLM_CONFIG_JOIN_TOKEN_FILE" $pod) -}}
-{{- fail (printf "the running pods don't support automatic membership: upgrade with replicas=%d, then scale" $liveReplicas) -}}
-{{- end -}}
 {{- $restarts := not (and (contains (include "lcm.image" . | quote) $pod) (contains (include "lcm.configChecksum" .) $pod)) -}}
 {{- $isReady := eq (int (dig "status" "readyReplicas" 0 $live)) $liveReplicas -}}
 {{- if and (le (mul $replicas 2) $liveReplicas) (or $restarts (not $isReady)) -}}
@@ -55,7 +58,7 @@
 {{- $previous := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-node" $name) | dig "data" "restore-from" .Values.restore.from -}}
 {{- $isRequested := or .Release.IsInstall (ne $previous .Values.restore.from) -}}
 {{- if and $isRequested (not .Values.maintenance) (not (include "lcm.hasBootstrapJob" .)) -}}
-{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true and clear restore.file" -}}
+{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true" -}}
 {{- end -}}
 {{- $hasData := false -}}
 {{- if .Release.IsInstall -}}
@@ -71,7 +74,7 @@
 {{- end -}}
 {{- end -}}
 
-{{- /* Chart 0.2.0 allowed pods to share a machine. A pod with a local volume can't move to satisfy `spread`. */ -}}
+{{- /* Other placements let pods share a machine. A pod with a local volume can't move to satisfy `spread`. */ -}}
 {{- define "lcm.checkPlacement" -}}
 {{- if and .Release.IsUpgrade (not .Values.placement.antiAffinity) -}}
 {{- $machines := list -}}

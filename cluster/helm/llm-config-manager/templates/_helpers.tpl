@@ -66,43 +66,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ .Values.auth.joinTokenSecret | default (printf "%s-join-token" (include "lcm.fullname" .)) }}
 {{- end -}}
 
-{{- define "lcm.initialCluster" -}}
-{{- $members := list -}}
-{{- range $ordinal := until (int .Values.founders) -}}
-{{- $members = append $members (printf "%d=%s:50061" (add1 $ordinal) (include "lcm.host" (dict "root" $ "ordinal" $ordinal))) -}}
-{{- end -}}
-{{- join "," $members -}}
-{{- end -}}
-
 {{- /* Time needed to stop: the preStop delay, 10s to drain requests (DRAIN_TIMEOUT), 15s to transfer leadership
        and stop (REPLICA_STOP_TIMEOUT), and a 10s margin. cluster/test/kubernetes.sh checks these against the source. */ -}}
 {{- define "lcm.gracePeriod" -}}
 {{- add (int .Values.shutdown.delaySeconds) 10 15 10 -}}
 {{- end -}}
 
-{{- /* Returns a security context without its null keys. `helm upgrade --reuse-values` from chart 0.2.0 doesn't load
-       values.yaml, which shows in the missing `enabled` key, so the defaults are repeated here. */ -}}
+{{- /* Returns a security context without its null keys. */ -}}
 {{- define "lcm.securityContext" -}}
-{{- $context := deepCopy (get .root.Values .key | default dict) -}}
-{{- if not (hasKey .root.Values "enabled") -}}
-{{- $context = mergeOverwrite .defaults $context -}}
-{{- end -}}
+{{- $context := deepCopy (. | default dict) -}}
 {{- range $key, $value := $context -}}
 {{- if kindIs "invalid" $value }}{{ $_ := unset $context $key }}{{ end -}}
 {{- end -}}
 {{- toYaml $context -}}
-{{- end -}}
-
-{{- define "lcm.podSecurity" -}}
-{{- $defaults := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001
-      "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
-{{- include "lcm.securityContext" (dict "root" . "key" "podSecurityContext" "defaults" $defaults) -}}
-{{- end -}}
-
-{{- define "lcm.containerSecurity" -}}
-{{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true
-      "capabilities" (dict "drop" (list "ALL")) -}}
-{{- include "lcm.securityContext" (dict "root" . "key" "containerSecurityContext" "defaults" $defaults) -}}
 {{- end -}}
 
 {{- /* The fields that all pods share. */ -}}
@@ -111,7 +87,7 @@ serviceAccountName: {{ include "lcm.fullname" . }}
 # Service link variables could collide with the LLM_CONFIG_* options.
 enableServiceLinks: false
 securityContext:
-  {{- include "lcm.podSecurity" . | nindent 2 }}
+  {{- include "lcm.securityContext" .Values.podSecurityContext | nindent 2 }}
 {{- $placement := pick .Values.placement "nodeSelector" "tolerations" "priorityClassName" }}
 {{- range $field, $value := set $placement "imagePullSecrets" .Values.imagePullSecrets }}
 {{- if $value }}
@@ -134,13 +110,13 @@ securityContext:
 {{- end -}}
 
 {{- define "lcm.hasRbac" -}}
-{{- if dig "create" true (.Values.rbac | default dict) }}true{{ end -}}
+{{- if .Values.rbac.create }}true{{ end -}}
 {{- end -}}
 
 {{- /* Returns a non-empty string if the servers are allowed to use the Kubernetes API, and can reach it. */ -}}
 {{- define "lcm.serversUseApi" -}}
 {{- $policy := .Values.networkPolicy -}}
-{{- if or (not $policy.enabled) (dig "automaticEgress" true $policy) $policy.apiServer }}{{ include "lcm.hasRbac" . }}{{ end -}}
+{{- if or (not $policy.enabled) $policy.automaticEgress $policy.apiServer }}{{ include "lcm.hasRbac" . }}{{ end -}}
 {{- end -}}
 
 {{- define "lcm.configChecksum" -}}
@@ -178,7 +154,6 @@ extra-issuers: {{ include "lcm.extraIssuers" . }}
 webhook-url-file: /var/run/secrets/llm-config-webhook/url
 webhook-secret-file: /var/run/secrets/llm-config-webhook/secret
 {{- end }}
-{{- /* An image that can't upload backups rejects these keys, whereas it would ignore environment variables. */}}
 {{- if (.Values.backup.offSite).url }}
 off-site-location: {{ quote .Values.backup.offSite.url }}
 {{- with .Values.backup.offSite.interval }}

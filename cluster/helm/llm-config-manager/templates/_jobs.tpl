@@ -16,7 +16,7 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 resources:
   {{- toYaml .Values.backup.resources | nindent 2 }}
 securityContext:
-  {{- include "lcm.containerSecurity" . | nindent 2 }}
+  {{- include "lcm.securityContext" .Values.containerSecurityContext | nindent 2 }}
 {{- end -}}
 
 {{- define "lcm.jobLabels" -}}
@@ -56,17 +56,11 @@ securityContext:
 
 {{- /* Without RBAC, the Job can't tell a first installation from lost volumes, so it only runs to restore. */ -}}
 {{- define "lcm.hasBootstrapJob" -}}
-{{- if and (dig "enabled" true (.Values.bootstrap | default dict)) (not .Values.restore.file) (not .Values.maintenance) -}}
+{{- if and .Values.bootstrap.enabled (not .Values.maintenance) -}}
 {{- if or (include "lcm.hasRbac" .) .Values.restore.from }}true{{ end -}}
 {{- end -}}
 {{- end -}}
 
 {{- define "lcm.s3Url" -}}
 {{- dig "s3" "url" "" .Values.backup -}}
-{{- end -}}
-
-{{- /* `helm upgrade --reuse-values` keeps the defaults of chart 0.4.0 or earlier, which shows in the missing
-       frequentSchedule. Their default schedule looks explicit, but must not end the frequent backups. */ -}}
-{{- define "lcm.reusesDefaultSchedule" -}}
-{{- if and (not .Values.backup.frequentSchedule) (eq .Values.backup.schedule "17 2 * * *") }}true{{ end -}}
 {{- end -}}

@@ -1,9 +1,9 @@
 {{- if .Values.backup.enabled }}
 {{- $useVolume := not (include "lcm.s3Url" .) }}
-{{- $isFrequent := and (not $useVolume) (or (not .Values.backup.schedule) (include "lcm.reusesDefaultSchedule" .)) }}
+{{- $isFrequent := and (not $useVolume) (not .Values.backup.schedule) }}
 {{- $schedule := .Values.backup.schedule | default "17 2 * * *" }}
 {{- if $isFrequent }}
-{{- $schedule = .Values.backup.frequentSchedule | default "*/2 * * * *" }}
+{{- $schedule = .Values.backup.frequentSchedule }}
 {{- end }}
 {{- if $useVolume }}
 apiVersion: v1
@@ -50,7 +50,7 @@ spec:
     spec:
       backoffLimit: 3
       {{- /* No other backup starts until this one ends, even if its pod never starts. */}}
-      activeDeadlineSeconds: {{ .Values.backup.deadlineSeconds | default 7200 | int }}
+      activeDeadlineSeconds: {{ int .Values.backup.deadlineSeconds }}
       template:
         metadata:
           {{- with (.Values.jobs).podAnnotations }}
@@ -67,22 +67,11 @@ spec:
             - name: backup
               {{- include "lcm.jobContainer" . | nindent 14 }}
               {{- if $isFrequent }}
-              command:
-                - /bin/sh
-                - -c
-                - |
-                  {{- .Files.Get "files/backup.sh" | trim | nindent 18 }}
+              command: [llm-config, --timeout, "60", backup, create, --to, $(BACKUP_LOCATION), --if-changed, --keep-days, "{{ int .Values.backup.keep }}"]
               {{- else }}
               command: [llm-config, --timeout, "3600", backup, create, --to, $(BACKUP_LOCATION), --keep, "{{ int .Values.backup.keep }}"]
               {{- end }}
               env:
-                {{- if $isFrequent }}
-                - name: KEEP
-                  value: "{{ int .Values.backup.keep }}"
-                - name: JOB_NAME
-                  valueFrom:
-                    fieldRef: {fieldPath: "metadata.labels['job-name']"}
-                {{- end }}
                 - name: LLM_CONFIG_ENDPOINTS
                   value: {{ include "lcm.serviceUrl" . }}:50051
                 {{- with include "lcm.jobEnv" . }}

@@ -22,10 +22,3 @@ data:
     {{- range $ordinal := untilStep (int .Values.replicas) 9 1 }}
     {{ include "lcm.host" (dict "root" $ "ordinal" $ordinal) }}:50061
     {{- end }}
-  {{- range $ordinal, $generation := .Values.disks }}
-  node-id-{{ $ordinal }}: "{{ add $ordinal 1 (mul 100 $generation) }}"
-  {{- end }}
-  {{- if .Values.restore.file }}
-  restore.sh: |
-    {{- .Files.Get "files/restore.sh" | trim | nindent 4 }}
-  {{- end }}

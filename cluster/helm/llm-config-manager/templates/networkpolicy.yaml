@@ -79,7 +79,7 @@ spec:
           protocol: UDP
         - port: 5353
           protocol: TCP
-    {{- if dig "automaticEgress" true .Values.networkPolicy }}
+    {{- if .Values.networkPolicy.automaticEgress }}
     {{- if and (or .Values.auth.serviceAccounts (include "lcm.hasRbac" .)) (not .Values.networkPolicy.apiServer) }}
     # Policies apply to the API server's own port, not to the port of its Service.
     - ports: [{port: 443}, {port: 6443}, {port: 8443}]

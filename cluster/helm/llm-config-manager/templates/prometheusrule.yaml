@@ -9,8 +9,7 @@ metadata:
     {{- include "lcm.labelsWith" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   groups:
-    {{- /* The value is missing after `helm upgrade --reuse-values` from 0.4. */}}
-    {{- $notificationsFailing := dig "notificationsFailing" true .Values.monitoring.prometheusRule }}
+    {{- $notificationsFailing := .Values.monitoring.prometheusRule.notificationsFailing }}
     {{- range $path, $file := .Files.Glob "files/rules/*.yml" }}
     {{- range (fromYaml (toString $file)).groups }}
     {{- $rules := list }}

@@ -19,11 +19,6 @@ rules:
     resources: [configmaps]
     resourceNames: [{{ $name }}-cluster]
     verbs: [get, create, patch, delete]
-  # Shows whether the installation began with an older chart, which might not have recorded its cluster.
-  - apiGroups: [policy]
-    resources: [poddisruptionbudgets]
-    resourceNames: [{{ $name }}]
-    verbs: [get]
   # The headless Service and this Role own the ConfigMap, so that uninstalling deletes it.
   - apiGroups: [""]
     resources: [services]

@@ -1,23 +1,4 @@
-{{- define "lcm.nodeEnv" -}}
-- name: POD_NAME
-  valueFrom:
-    fieldRef:
-      fieldPath: metadata.name
-- name: POD_DOMAIN
-  value: {{ include "lcm.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
-{{- end -}}
-{{- define "lcm.nodeMounts" -}}
-- name: config
-  mountPath: /etc/llm-config
-  readOnly: true
-# Mount a subdirectory so that a new data directory is empty and doesn't contain lost+found.
-- name: data
-  mountPath: /var/lib/llm-config
-  subPath: data
-- name: tmp
-  mountPath: /tmp
-{{- end -}}
-{{- $quorumWait := int (dig "quorumWaitSeconds" 86400 .Values.shutdown) -}}
+{{- $quorumWait := int .Values.shutdown.quorumWaitSeconds -}}
 {{- $offSite := .Values.backup.offSite | default dict -}}
 {{- $hasZone := (.Values.config).zone -}}
 {{- range .Values.extraEnv -}}
@@ -87,34 +68,6 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "lcm.selector" . | nindent 14 }}
-      {{- if and .Values.restore.file (not .Values.maintenance) }}
-      initContainers:
-        - name: restore
-          image: {{ include "lcm.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [/bin/sh, /etc/llm-config/restore.sh]
-          env:
-            {{- include "lcm.nodeEnv" . | nindent 12 }}
-            - name: FOUNDERS
-              value: "{{ int .Values.founders }}"
-            - name: INITIAL_CLUSTER
-              value: {{ include "lcm.initialCluster" . }}
-            - name: RESTORE_FILE
-              value: {{ .Values.restore.file | quote }}
-            - name: RESTORE_TOKEN
-              value: {{ .Values.restore.token | quote }}
-          securityContext:
-            {{- include "lcm.containerSecurity" . | nindent 12 }}
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            {{- include "lcm.nodeMounts" . | nindent 12 }}
-            # Stage the backup on the data volume, which has enough space. restore.sh deletes the file
-            # after the restore.
-            - name: data
-              mountPath: /var/run/llm-config-inbox
-              subPath: inbox
-      {{- end }}
       containers:
         - name: llm-config-manager
           image: {{ include "lcm.image" . }}
@@ -125,7 +78,12 @@ spec:
           command: [/bin/sh, /etc/llm-config/start.sh]
           {{- end }}
           env:
-            {{- include "lcm.nodeEnv" . | nindent 12 }}
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_DOMAIN
+              value: {{ include "lcm.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
             # This list doesn't depend on the number of replicas, so that scaling restarts no pod.
             - name: JOIN_URLS
               value: {{ include "lcm.podUrls" (dict "root" . "count" 3) }},{{ include "lcm.serviceUrl" . }}:8080
@@ -219,9 +177,17 @@ spec:
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
-            {{- include "lcm.containerSecurity" . | nindent 12 }}
+            {{- include "lcm.securityContext" .Values.containerSecurityContext | nindent 12 }}
           volumeMounts:
-            {{- include "lcm.nodeMounts" . | nindent 12 }}
+            - name: config
+              mountPath: /etc/llm-config
+              readOnly: true
+            # Mount a subdirectory so that a new data directory is empty and doesn't contain lost+found.
+            - name: data
+              mountPath: /var/lib/llm-config
+              subPath: data
+            - name: tmp
+              mountPath: /tmp
             {{- with include "lcm.clientMounts" . }}
             {{- . | trim | nindent 12 }}
             {{- end }}

@@ -104,9 +104,6 @@ replace_volume() {
     assert_equal "IDs of pods 0 and 2" "${old_ids[0]} ${old_ids[2]}" "${new_ids[0]} ${new_ids[2]}"
 }
 
-active_format() { lcm status --output json | jq .upgrade.active_format; }
-supported_format() { lcm status --output json | jq .upgrade.supported_format; }
-
 join_token() { kube get secret llm-config-manager-join-token -o json | jq -er .data.token; }
 
 newest_bootstrap_job() { kube get jobs -l $bootstrap_jobs --sort-by .metadata.creationTimestamp -o name | tail -n 1; }
@@ -130,22 +127,4 @@ assert_no_new_cluster() {
     for ordinal in 0 1 2; do wait_for 90 "pod $ordinal to wait" pod_logged $ordinal "waiting to join"; done
     bootstrap_job_ends Complete "skipping bootstrap"
     throughout 15 "no ready pod" no_pod_is_ready
-}
-
-# Usage: install_release VERSION [IMAGE_VERSION]
-# Installs the chart of an older release, by default with its own image.
-install_release() {
-    create_namespace
-    helm install llm-config-manager "$LAB/release-$1/cluster/helm/llm-config-manager" -n "$NAMESPACE" \
-        --set "image.repository=registry.example/llm-config-manager,image.tag=${2:-$1}"
-    wait_for 180 "release $1 to start" has_voters 3
-}
-
-# Upgrades to the current chart and image. Every pod must keep its node ID.
-upgrade() {
-    local ids
-    ids=$(member_ids)
-    change --set image.tag=0.6.0 --wait --timeout 10m
-    healthy
-    assert_equal "node IDs after the upgrade" "$ids" "$(member_ids)"
 }

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Installs the plain manifests. The first attempt has the wrong image, and the Role arrives last.
-# Neither must be mistaken for an upgrade from a chart that kept no record.
+# The Job must wait for both, and then create the cluster.
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
