@@ -118,8 +118,7 @@ initial-cluster: 1=127.0.0.1:50061
 #off-site-interval: null
 #off-site-keep-days: null
 
-# Finalize an upgrade when every member has run the new release for this long, or `off`. Release 0.3.0
-# rejects this key, so set LLM_CONFIG_AUTO_FINALIZE_AFTER instead while you might still downgrade.
+# Finalize an upgrade when every member has run the new release for this long, or `off`.
 #auto-finalize-after: 72h
 
 # Reject writes with STORAGE_FULL when the log, state and snapshots exceed this total size (at least
@@ -143,8 +142,8 @@ initial-cluster: 1=127.0.0.1:50061
 #   jwt-keys         path or URL of the key set (discovered from the issuer by default)
 #   jwt-issuer       required value of the `iss` claim
 #   jwt-audience     required value of the `aud` claim
-#   jwt-roles-claim  claim that contains the user's roles, e.g. realm_access.roles
-#   jwt-role-groups  whether a group that is named after a role grants it, until the first binding
+#   jwt-roles-claim  claim that contains the user's groups, e.g. realm_access.roles
+#   jwt-role-groups  only accepts `off`; grant roles with `llm-config binding create --group`
 #   jwt-name-claim   claim that identifies the user, e.g. email
 #   jwt-ca           CA bundle for verifying the issuer's certificate
 #jwt-keys: null

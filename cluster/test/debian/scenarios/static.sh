@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A cluster as earlier releases set it up: --initial-cluster, no TLS, and the backup timers. The machines have
+# A cluster with static membership: --initial-cluster, no TLS, and the backup timers. The machines have
 # the oldest supported systemd, which ignores settings with newer specifiers such as %d.
 # shellcheck source=cluster/test/debian/lib/scenario.sh
 source cluster/test/debian/lib/scenario.sh
@@ -19,7 +19,7 @@ check() {
 # --- installation ---------------------------------------------------------------------------------------------------
 
 for node in 1 2 3; do create_node "$node"; done
-# Installations from earlier releases have no join token.
+# Static membership needs no join token.
 on 1 'OWNER=root cluster/make-secrets.sh /etc/llm-config/secrets; rm /etc/llm-config/secrets/join-token'
 for node in 1 2 3; do
     [[ $node == 1 ]] || cp --preserve "$WORK"/1/root/etc/llm-config/secrets/* "$WORK/$node/root/etc/llm-config/secrets"
@@ -88,7 +88,7 @@ on 1 'mkdir /srv/last; llm-config backup create --to /srv/last; llm-config set l
 wait_for "node 1 to apply the write" on 1 'llm-config get later key'
 for node in 1 2 3; do on "$node" 'systemctl stop llm-config-manager'; done
 for node in 2 3; do on "$node" 'rm -r /var/lib/llm-config/*'; done
-# Earlier manuals ran these commands as root on the node.
+# These commands must also work as root on the node.
 on 1 'llm-config-manager recover --data-dir /var/lib/llm-config
     llm-config-manager recover --data-dir /var/lib/llm-config --output /srv/saved.backup --yes
     mkdir /srv/candidates && cp /srv/saved.backup /srv/candidates
