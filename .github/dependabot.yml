@@ -18,7 +18,7 @@ updates:
     groups:
       actions: { patterns: ["*"] }
   - package-ecosystem: docker-compose
-    directory: /cluster
+    directory: /
     schedule: { interval: monthly }
     ignore:
       - dependency-name: llm-config-manager # built from this repository

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Manages the `secrets` volume of the top-level compose.yaml. Runs in the `secrets` service.
+# Manages the `secrets` volume of compose.yaml. Runs in the `secrets` service.
 #
 #   prepare    generates a new cluster's secrets, or checks that an existing cluster still has them
 #   put NAME   stores stdin as master-key, bootstrap-token or token
@@ -27,14 +27,6 @@ store() {
     sync .
 }
 
-# Compose reuses any image with the right tag, and an older server ignores unknown variables.
-check_image() {
-    if [[ $(llm-config-manager serve --help) == *--off-site-location* ]]; then return; fi
-    local problem="the image is older than this checkout, and can't upload backups; run 'docker compose up --build'"
-    [[ -z ${LLM_CONFIG_OFF_SITE_LOCATION:-} ]] || fail "$problem"
-    echo "warning: $problem" >&2
-}
-
 # A single surviving volume is enough, because it may have the only copy of the data.
 cluster_exists() {
     [[ -e $bootstrap_volume/join-token || -n $(find /nodes -mindepth 2 -maxdepth 2 ! -name lost+found) ]]
@@ -42,13 +34,13 @@ cluster_exists() {
 
 check_existing_secrets() {
     local name
-    local resolution="If cluster/compose.yaml created the cluster, start it with that file, and use another
-COMPOSE_PROJECT_NAME for this one. Otherwise, see $guide#restore-the-secrets"
+    local resolution="See $guide#restore-the-secrets. If the cluster keeps its secrets in files on the
+host, see docs/reference/older-setups.md#switch-to-the-top-level-file"
     for name in master-key bootstrap-token; do
         [[ -s $name ]] || fail "project ${PROJECT:?} already has a cluster, but its $name is missing.
 $resolution"
     done
-    # Under the same project name, cluster/compose.yaml can replace every volume except this one.
+    # A cluster with secret files on the host can have replaced every volume of the project except this one.
     if [[ -e .paired && -e $bootstrap_volume/join-token && ! -e $bootstrap_volume/.paired ]]; then
         fail "the secrets volume of project ${PROJECT:?} belongs to an earlier cluster.
 $resolution"
@@ -69,7 +61,6 @@ generate_missing_secrets() {
 
 prepare() {
     local volume
-    check_image
     if cluster_exists; then check_existing_secrets; else generate_missing_secrets; fi
     [[ -s token ]] || store bootstrap-token token
     # In this order, an interruption never looks like a mismatch.

@@ -7,15 +7,15 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-unset SECRETS_DIR ALERT_CHANNELS_DIR "${!COMPOSE_@}" "${!AWS_@}" LLM_CONFIG_TOKEN LLM_CONFIG_TOKEN_FILE
+unset ALERT_CHANNELS_DIR "${!COMPOSE_@}" "${!AWS_@}" LLM_CONFIG_TOKEN LLM_CONFIG_TOKEN_FILE
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${HOME:?}/.cache/llm-config/target}"
 export COMPOSE_PROJECT_NAME=llm-config-compose-up PUBLISH_ADDRESS=127.77.0.3
 export LLM_CONFIG_IMAGE=$PUBLISH_ADDRESS:5000/llm-config-manager
 nodes=(llm-config-manager llm-config-manager-2 llm-config-manager-3)
 # shellcheck source=cluster/test/compose-helpers.sh
 source cluster/test/compose-helpers.sh
-# This directory name is also the default project name of cluster/compose.yaml.
-clone=$work/cluster
+repository=$PWD
+clone=$work/clone
 saved=$work/llm-config-secrets
 # The CLI on the host is the one that goes into the image.
 PATH=$work/build-image:$PATH
@@ -23,7 +23,7 @@ PATH=$work/build-image:$PATH
 clean_up() {
     [[ -z ${registry:-} ]] || kill "$registry" || true
     (cd "$clone" && docker compose --profile '*' down --volumes --remove-orphans --timeout 0) &>/dev/null || true
-    docker image rm "$LLM_CONFIG_IMAGE"{,:context,:old} &>/dev/null || true
+    docker image rm "$LLM_CONFIG_IMAGE"{,:context} &>/dev/null || true
     rm -rf "$work"
 }
 trap clean_up EXIT
@@ -52,8 +52,6 @@ services:
     ports: ["$PUBLISH_ADDRESS:8333:8333"]
     volumes: ["$seaweedfs:/seaweedfs:ro"]
 YAML
-    # The images can't be pulled, and the tests below don't need them.
-    printf '%s\n' services: '  '{prometheus,alertmanager,grafana}': {profiles: [unused]}' >cluster/compose.override.yaml
 }
 
 # Compose tries to pull the image before it builds it. Like Docker Hub, this registry doesn't have it.
@@ -255,18 +253,9 @@ verify_start_without_a_copy() {
     expect_working_cluster "kept the unencrypted values after losing every copy of the secrets"
 }
 
-verify_old_image() {
-    quietly docker compose --profile s3 down --volumes --timeout 0
-    quietly docker build --tag "$LLM_CONFIG_IMAGE:old" - <<DOCKERFILE
-FROM $LLM_CONFIG_IMAGE
-USER 0
-RUN ln -sf /bin/true /usr/local/bin/llm-config-manager
-DOCKERFILE
-    LLM_CONFIG_IMAGE=$LLM_CONFIG_IMAGE:old expect_rejected_start 'up --build'
-    rm .env
-}
-
 verify_interrupted_start() {
+    quietly docker compose --profile s3 down --volumes --timeout 0
+    rm .env
     # The first attempt stores only the key, and the second one starts only one node.
     quietly put master-key <"$saved/master-key"
     quietly docker compose up --detach llm-config-manager
@@ -277,28 +266,30 @@ verify_interrupted_start() {
     expect_working_cluster "an interrupted first start resumed"
 }
 
-# Creates a cluster with cluster/compose.yaml under the same project name.
-verify_secret_files() {
+# Creates a cluster with the cluster/compose.yaml of release 0.6, under the same project name.
+verify_switch() {
     down
-    cd cluster
-    down --volumes
-    documented 'docker compose run --rm secrets'
+    git -C "$repository" show 3e4604f9:cluster/compose.yaml >cluster/compose.yaml
+    (
+        cd cluster
+        down --volumes
+        quietly docker compose run --rm secrets
+        BACKUP_LOCATION=/tmp quietly docker compose up --detach "${nodes[@]}" backup
+    )
+    rm cluster/compose.yaml
     wait_for cli set shop api-key '"hunter2"' --secret
-    printf '%s\n' "$(block COMPOSE_FILE ini):compose.override.yaml" COMPOSE_PROFILES=backup BACKUP_LOCATION=/tmp >.env
-    documented 'save backup-token'
-    quietly docker compose exec -T backup llm-config backup create --to /tmp --if-changed --keep-days 30 --off-site
-    expect_working_cluster "cluster/compose.yaml works without the bootstrap token"
 
     rm -r "$saved"
     documented 'mkdir -m 700'
-    down
-    cd ..
+    documented 'down --remove-orphans'
+    [[ -z $(docker ps --quiet --filter "label=com.docker.compose.project=$COMPOSE_PROJECT_NAME") ]] ||
+        fail "an old container is still running"
     expect_rejected_start 'belongs to an earlier cluster'
     down
     remove_volumes secrets
     expect_rejected_start 'master-key is missing'
     documented 'for name in'
-    expect_working_cluster "the top-level file adopts that cluster only with its own secrets"
+    expect_working_cluster "adopted a cluster with secret files on the host, but only with its own secrets"
 }
 
 exec </dev/null
@@ -318,8 +309,7 @@ if [[ ${1:-} != --short ]]; then
     verify_rolling_upgrade
     verify_maintenance
     verify_start_without_a_copy
-    verify_old_image
     verify_interrupted_start
-    verify_secret_files
+    verify_switch
 fi
 log passed

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs cluster/compose.yaml and injects faults while clients are writing: deleting a node's volume,
+# Runs compose.yaml and injects faults while clients are writing: deleting a node's volume,
 # stopping a node, partitioning and killing the leader, and stopping two of three nodes. Verifies
 # that every node has every acknowledged write, and that lost volumes never become an empty cluster.
 #
-#   make docker-test         requires root, Debian, Docker and Docker Compose
+#   make docker-test         requires root, Debian, Docker, and Compose or micromamba
 #   make docker-test-short   skips all faults except the loss of one volume
 #   KEEP=1 make docker-test  leaves the cluster running
 #
@@ -26,39 +26,32 @@ ports=(8080 8081 8082)
 wait_timeout=90
 # Number of acknowledged writes required to complete each phase.
 phase_writes=40
-work=$(mktemp -d)
-export SECRETS_DIR="$work/secrets" ALERT_CHANNELS_DIR="$work/channels"
+# shellcheck source=cluster/test/compose-helpers.sh
+source cluster/test/compose-helpers.sh
+export COMPOSE_FILE=$work/project/compose.yaml COMPOSE_PROJECT_NAME=$project COMPOSE_PROFILES=monitoring
+export ALERT_CHANNELS_DIR=$work/channels
 acked="$work/acked"
 writers=()
 
-log() { echo "docker-test: $*"; }
+# Also saves the message for clean_up.
 fail() {
-    echo "docker-test: $*" | tee "$work/failure" >&2
+    log "$@" | tee "$work/failure" >&2
     exit 1
 }
-
-if docker compose version >/dev/null 2>&1; then
-    compose=(docker compose)
-elif command -v docker-compose >/dev/null; then
-    compose=(docker-compose)
-else
-    fail "cannot run containers on this host: Docker Compose is not installed"
-fi
-export COMPOSE_FILE=$PWD/cluster/compose.yaml COMPOSE_PROJECT_NAME=$project
 
 clean_up() {
     local status=$?
     stop_writers
     if ((status != 0)); then
         cat "$work/documented.log" >&2 || true
-        "${compose[@]}" logs --no-color --tail 10 >&2 || true
+        docker compose logs --no-color --tail 10 >&2 || true
     fi
     if [[ ${KEEP:-} != 1 ]]; then
-        "${compose[@]}" --profile backup down --volumes --timeout 5 >/dev/null 2>&1 || true
+        docker compose down --volumes --timeout 5 >/dev/null 2>&1 || true
     fi
     # Repeat the message after the logs, because CI only shows the end of the output.
     [[ ! -e $work/failure ]] || cat "$work/failure" >&2
-    rm -rf "$work"
+    [[ ${KEEP:-} == 1 ]] || rm -rf "$work"
 }
 
 # --- images ---------------------------------------------------------------------------------------------------------
@@ -121,13 +114,13 @@ $(cat "$work/attempt")"
 
 status_is() { [[ $(curl -s -o /dev/null --max-time 3 -w '%{http_code}' "$1") == "$2" ]]; }
 ready() { status_is "$(url "$1" /health/ready)" 200; }
-container() { "${compose[@]}" ps -q "${nodes[$1]}"; }
+container() { docker compose ps -q "${nodes[$1]}"; }
 healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$(container "$1")") == healthy ]]; }
 
-# Starts the services. This returns after `bootstrap` has exited, because Prometheus depends on it.
+# Starts every service except Grafana and `welcome`, and returns after `bootstrap` has succeeded.
 up() {
-    "${compose[@]}" up --detach --no-build "$@" "${nodes[@]}" prometheus alertmanager >"$work/up.log" 2>&1 ||
-        fail "compose up: $(cat "$work/up.log")"
+    quietly docker compose up --detach --no-build "${nodes[@]}" prometheus alertmanager
+    [[ $(docker wait "$(docker compose ps --all --quiet bootstrap)") == 0 ]] || fail "the bootstrap service failed"
 }
 
 # Sets `leader` to the zero-based index of the current leader.
@@ -163,9 +156,8 @@ writer() {
 }
 
 # Pass the token to curl in a file so that it doesn't appear in the process list.
-make_secrets() {
-    cluster/make-secrets.sh "$SECRETS_DIR" 2>/dev/null
-    printf 'header = "Authorization: Bearer %s"\n' "$(cat "$SECRETS_DIR/bootstrap-token")" >"$work/curl"
+save_token() {
+    printf 'header = "Authorization: Bearer %s"\n' "$(docker exec "$(container 0)" cat /run/secrets/token)" >"$work/curl"
 }
 
 # Checks that a token is required, that the CLI in the containers has one, and that secrets aren't
@@ -173,9 +165,9 @@ make_secrets() {
 verify_authentication() {
     status_is "$(url 0 "/api/v1/resolve/docker")" 401 || fail "expected 401 for a read without a token"
     docker exec "$(container 1)" llm-config status >"$work/status" || fail "llm-config status failed in the container: $(cat "$work/status")"
-    docker exec "$(container 1)" cat /run/bootstrap/join-token >"$work/join-token"
-    "${compose[@]}" logs --no-color bootstrap "${nodes[@]}" >"$work/logs"
-    if grep -qF -f "$SECRETS_DIR/bootstrap-token" -f "$SECRETS_DIR/master-key" -f "$work/join-token" "$work/logs"; then
+    docker exec "$(container 1)" cat /run/bootstrap/join-token /run/secrets/{bootstrap-token,master-key} >"$work/secrets"
+    docker compose logs --no-color secrets bootstrap "${nodes[@]}" >"$work/logs"
+    if grep -qF -f "$work/secrets" "$work/logs"; then
         fail "the logs contain a token or the master key"
     fi
 }
@@ -246,10 +238,10 @@ verify_monitoring() {
     for service in prometheus alertmanager; do
         wait_for "$service to be healthy" service_is_healthy "$service"
     done
-    [[ $("${compose[@]}" exec -T alertmanager amtool --alertmanager.url=http://127.0.0.1:9093 config show) == *webhook_configs* ]] ||
+    [[ $(docker compose exec -T alertmanager amtool --alertmanager.url=http://127.0.0.1:9093 config show) == *webhook_configs* ]] ||
         fail "Alertmanager did not load the configured channel"
 }
-service_is_healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$("${compose[@]}" ps -q "$1")") == healthy ]]; }
+service_is_healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$(docker compose ps -q "$1")") == healthy ]]; }
 
 # --- restore --------------------------------------------------------------------------------------------------------
 
@@ -257,7 +249,7 @@ service_is_healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$("${c
 # Runs the code block that contains TEXT, optionally after editing it with sed.
 run_documented() {
     local commands
-    commands=$(cluster/test/block "$1" "$2" | sed -e "${3:-}" -e "s/docker compose/${compose[*]}/")
+    commands=$(cluster/test/block "$1" "$2" | sed -e "${3:-}")
     (cd "$work" && bash -euo pipefail -c "$commands") >"$work/documented.log" 2>&1
 }
 
@@ -270,18 +262,8 @@ verify_health() {
 
 # Creates a backup, and then deletes a key that the restore must bring back.
 back_up() {
-    "${compose[@]}" exec -T llm-config-manager llm-config backup create - >"$work/store.backup"
-    "${compose[@]}" exec -T llm-config-manager llm-config delete docker w0-1 --env production >"$work/deleted"
-}
-
-# Runs the `backup` service against a directory in its container.
-verify_backup_service() {
-    local backup=("${compose[@]}" --profile backup)
-    BACKUP_LOCATION=/tmp "${backup[@]}" up --detach --no-build --no-deps backup >"$work/up.log" 2>&1 ||
-        fail "compose up: $(cat "$work/up.log")"
-    has_backup() { "${backup[@]}" exec -T backup llm-config backup list --from /tmp | grep -F .frequent.backup; }
-    wait_for "the backup service to store a backup" has_backup
-    "${backup[@]}" rm --force --stop backup >/dev/null 2>&1
+    docker compose exec -T llm-config-manager llm-config backup create - >"$work/store.backup"
+    docker compose exec -T llm-config-manager llm-config delete docker w0-1 --env production >"$work/deleted"
 }
 
 verify_restore() {
@@ -316,9 +298,9 @@ has_logged() { docker logs "$(container "$1")" 2>&1 | grep -F "$2"; }
 # Deletes the nodes' volumes and starts Compose again. The empty nodes must wait and say why.
 lose_volumes() {
     local node
-    "${compose[@]}" stop "${nodes[@]}" >/dev/null 2>&1
+    docker compose stop "${nodes[@]}" >/dev/null 2>&1
     for node; do
-        "${compose[@]}" rm --force "${nodes[$node]}" >/dev/null 2>&1
+        docker compose rm --force secrets "${nodes[$node]}" >/dev/null 2>&1
         docker volume rm "${project}_node-$((node + 1))" >/dev/null
     done
     up
@@ -336,11 +318,11 @@ lose_volumes() {
 
 inject_faults() {
     local isolated killed started node
-    "${compose[@]}" stop llm-config-manager-3 >/dev/null 2>&1
+    docker compose stop llm-config-manager-3 >/dev/null 2>&1
     [[ $(docker inspect -f '{{.State.ExitCode}}' "$(docker ps -aqf "label=com.docker.compose.project=$project" -f label=com.docker.compose.service=llm-config-manager-3)") == 0 ]] ||
         fail "llm-config-manager-3 did not stop cleanly"
     phase "llm-config-manager-3 is stopped"
-    "${compose[@]}" start llm-config-manager-3 >/dev/null 2>&1
+    docker compose start llm-config-manager-3 >/dev/null 2>&1
     wait_for "llm-config-manager-3 to be ready" ready 2
 
     wait_for "a leader" find_leader
@@ -365,14 +347,14 @@ inject_faults() {
     wait_for "Docker to restart ${nodes[$killed]}" restarted
     wait_for "${nodes[$killed]} to be ready" ready "$killed"
 
-    "${compose[@]}" restart llm-config-manager >/dev/null 2>&1
+    docker compose restart llm-config-manager >/dev/null 2>&1
     wait_for "llm-config-manager to be ready" ready 0
     phase "llm-config-manager was restarted"
 
-    "${compose[@]}" stop llm-config-manager-2 llm-config-manager-3 >/dev/null 2>&1
+    docker compose stop llm-config-manager-2 llm-config-manager-3 >/dev/null 2>&1
     wait_for "the remaining node to report quorum loss" status_is "$(url 0 /health)" 503
     status_is "$(url 0 /health/live)" 200 || fail "liveness check must pass without a quorum"
-    "${compose[@]}" start llm-config-manager-2 llm-config-manager-3 >/dev/null 2>&1
+    docker compose start llm-config-manager-2 llm-config-manager-3 >/dev/null 2>&1
     for node in 0 1 2; do
         wait_for "${nodes[$node]} to be ready" ready "$node"
     done
@@ -384,19 +366,22 @@ inject_faults() {
 
 summary=()
 trap clean_up EXIT
+require_plugin compose 2.40.1
 build_images
-make_secrets
+# Use another project directory, so that the nodes don't receive the variables in the checkout's .env.
+install -D -m 644 compose.yaml "$COMPOSE_FILE"
+ln -s "$PWD"/{cluster,monitoring} "$work/project"
 # Configure a channel with an unreachable URL. The test only checks that Alertmanager loads it.
 mkdir "$ALERT_CHANNELS_DIR"
 echo http://127.0.0.1:1/ >"$ALERT_CHANNELS_DIR/watchdog.webhook-url"
 log "image $LLM_CONFIG_IMAGE: $(($(docker image inspect -f '{{.Size}}' "$LLM_CONFIG_IMAGE") >> 20)) MiB with debug binaries"
-# Compose v1 doesn't have --wait.
-if [[ $("${compose[@]}" version --short) == 1.* ]]; then up; else up --wait; fi
+up
 for node in 0 1 2; do
     wait_for "${nodes[$node]} to be ready" ready "$node"
     wait_for "${nodes[$node]} to pass the Docker health check" healthy "$node"
     [[ $(docker exec "$(container "$node")" id -u) == 10001 ]] || fail "${nodes[$node]} is not running as UID 10001"
 done
+save_token
 verify_authentication
 start_writers
 phase "all three nodes are running"
@@ -411,7 +396,6 @@ if [[ ${1:-} != --short ]]; then
     lose_volumes 0 1 2
 fi
 verify_restore
-verify_backup_service
 verify_monitoring
 
 echo
@@ -420,4 +404,4 @@ printf '  %s\n' "$(acknowledged) writes acknowledged; all present on every node 
 printf '  %s\n' "$(cat "$work"/failed.? | wc -l) attempts failed or timed out and were retried"
 printf '  %s\n' "Prometheus scraped three nodes, discovered Alertmanager and evaluated all rules"
 printf '  %s\n' "the restore procedure in docs/operations/compose.md preserved all writes"
-log "passed in ${SECONDS}s"
+log passed

@@ -1,7 +1,7 @@
 # Alert routing for Alertmanager 0.25 and later. This file is valid as is, but sends no
 # notifications; alerts only appear in the Alertmanager UI. Keys and addresses don't belong in the
 # repository, so configure.sh adds notification channels to the receivers from a directory of files.
-# cluster/compose.yaml runs it before starting Alertmanager.
+# compose.yaml runs it before starting Alertmanager.
 #
 #   pager        critical alerts, sent immediately and repeated every 30 minutes
 #   team         critical alerts and warnings, for the team chat

@@ -1,4 +1,4 @@
-# File-based service discovery, used by cluster/compose.yaml. Targets are listed in targets/*.yml,
+# File-based service discovery, used by compose.yaml. Targets are listed in targets/*.yml,
 # which Prometheus reloads automatically. The alternatives are prometheus-static.yml (static
 # targets) and prometheus-kubernetes.yml (Kubernetes service discovery). Load only one of the three;
 # they differ only in how they discover nodes.

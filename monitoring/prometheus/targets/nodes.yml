@@ -1,4 +1,4 @@
-# Targets for cluster/compose.yaml. For other deployments, list one HOST:9090 per node and set the
+# Targets for compose.yaml. For other deployments, list one HOST:9090 per node and set the
 # `cluster` label, which rules use to distinguish clusters. The Alertmanager address is configured
 # in prometheus.yml.
 - labels:
