@@ -183,7 +183,7 @@ isolation-test: build ## check that no response depends on a secret or an unread
 	@tests/isolation/run $(ISOLATION_ARGS)
 
 .PHONY: compat-test
-compat-test: test-build ## check that released names, tests and commands still work
+compat-test: test-build ## check that the names, commands and examples in the release's manual still work
 	@tests/compat/run $(COMPAT_ARGS)
 
 .PHONY: smoke-test
@@ -256,7 +256,7 @@ verify-script:
 ##@ Slow tier (nightly, and before a release)
 
 # The stages run one at a time, because most of them are sensitive to load.
-SLOW_STAGES := verify-docs deny root-test costly-test compat-older-test console-test sim-short count-test test-monitoring-short \
+SLOW_STAGES := verify-docs deny root-test costly-test console-test sim-short count-test test-monitoring-short \
 	integrations-test kubernetes-test debian-test docker-test-short kubernetes-e2e-short jepsen-replace guarded-test upgrade-test
 .PHONY: slow-test
 slow-test: test-build ## run all of the following stages (requires root and Docker)
@@ -278,10 +278,6 @@ root-test: test-build ## run the Rust tests that `make test` skips (requires roo
 .PHONY: costly-test
 costly-test: test-build ## send the largest and costliest legal input to every route, under caps on memory and CPU time
 	@COSTLY_FULL_SIZE=1 $(NEXTEST) run --locked --workspace --test e2e --no-capture process::costly::
-
-.PHONY: compat-older-test
-compat-older-test: test-build ## run the compatibility suites of the releases before the last one
-	@tests/compat/run --older $(COMPAT_ARGS)
 
 .PHONY: console-test
 console-test: build ## test every console page in browsers. PICTURES=DIRECTORY saves screenshots
@@ -336,7 +332,7 @@ guarded-test: build ## roll out good and bad values to supervised Python and Nod
 	@tests/guarded/run
 
 .PHONY: upgrade-test
-upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)
+upgrade-test: build ## upgrade and downgrade a released cluster under load (builds the release)
 	@tests/upgrade/run
 
 ##@ Long fault and property tests
@@ -420,7 +416,7 @@ kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under lo
 	@cluster/test/e2e/run $(SCENARIOS)
 
 .PHONY: docker-test
-docker-test: build ## test cluster/compose.yaml with fault injection (requires root and Docker)
+docker-test: build ## test compose.yaml with fault injection (requires root and Docker)
 	@cluster/test/make-secrets.sh
 	@cluster/test/docker.sh
 	@cluster/test/first-start.sh

@@ -26,7 +26,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the compatibility test reads the last release
+          fetch-depth: 0 # the compatibility test reads the release
           persist-credentials: false
       - uses: actions/cache@v6
         with:

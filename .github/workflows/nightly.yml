@@ -25,7 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the compatibility tests read every release
+          fetch-depth: 0 # the upgrade test builds the release
           persist-credentials: false
       - run: git config --global safe.directory '*'
       - uses: mamba-org/setup-micromamba@v3 # installs the S3 server for debian-test

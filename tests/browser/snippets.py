@@ -1,8 +1,7 @@
 """Runs the code that entry pages show, with each SDK and the CLI."""
 
-from launcher import ROOT
-from sdk_surface import node_package, rust_libraries
-from server_surface import run
+from launcher import ROOT, run
+from sdk_builds import node_package, rust_libraries
 
 from .pages import SHOP
 from .stories import User

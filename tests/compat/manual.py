@@ -1,4 +1,4 @@
-"""Runs the CLI commands in a release's manual, and observes their exit codes, their output and the stored entries.
+"""Runs the CLI commands in the release's manual, and observes their exit codes, their output and the stored entries.
 
 Each page runs in one shell, against an empty cluster. Only values are compared, never messages.
 """
@@ -12,10 +12,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 from issuer import issuer_options
-from launcher import Cluster, auth_options, private_file
+from launcher import Cluster, auth_options, cli, private_file
 from permissions import ENVIRONMENTS
 from snapshot import Line
-from target import Target, single_node
 
 # Pages that need a deployment or sample data, or that list only syntax.
 SKIPPED_PAGES = re.compile(
@@ -24,7 +23,7 @@ SKIPPED_PAGES = re.compile(
 # Commands that use another host or a system path, need a terminal or running clients, never exit, or revoke the
 # test's own token.
 SKIPPED_COMMANDS = re.compile(
-    r"://|--endpoints|(?<![\w~.])/(etc|var|srv|usr)/|--follow|--expect |\b(until|docker|sudo)\b"
+    r"://|--endpoints|(?<![\w~.])/(etc|var|srv|usr)/|--follow|--expect |--client |\b(until|docker|sudo)\b"
     r"|llm-config (watch|edit|login|mcp|ops|baseline|token revoke bootstrap)"
 )
 PRINTS_VALUES = re.compile(r"llm-config (get(?!.*--output)|export|preview|run|resolve.*\| +jq)(?!.*llm-config)")
@@ -46,7 +45,7 @@ def commands(page: str) -> Iterator[str]:
             command = ""
 
 
-def prepare(tree: Path, page: str, home: Path, cluster: Cluster, cli: Path) -> None:
+def prepare(tree: Path, page: str, home: Path, cluster: Cluster) -> None:
     """Creates the files and entries that the page assumes, and a `bin` directory without any network tools."""
     recipes = tree / "cluster/test/recipes"
     shutil.copytree(tree / "examples/walk" if "examples/walk" in page else recipes, home)
@@ -55,7 +54,7 @@ def prepare(tree: Path, page: str, home: Path, cluster: Cluster, cli: Path) -> N
     stubs = [recipes / name for name in ("kubectl", "consul", "etcdctl")]
     for tool in (*stubs, *(Path(shutil.which(name) or name) for name in ("bash", "cat", "grep", "jq", "printenv"))):
         (home / "bin" / tool.name).symlink_to(tool)
-    (home / "bin/llm-config").symlink_to(cli)
+    (home / "bin/llm-config").symlink_to(cli())
     (home / "prompt.txt").write_text("Be brief.")
     (home / "greet.json").write_text(json.dumps(PROMPT | {"model": "small"}))
     if "greet.json" in page:
@@ -76,7 +75,7 @@ def entries(cluster: Cluster) -> Iterator[str]:
                 yield f"stores {namespace} {env} {entry['key']} v{entry['version']} {json.dumps(value, sort_keys=True)}"
 
 
-def observe_page(tree: Path, name: str, work: Path, target: Target) -> Iterator[Line]:
+def observe_page(tree: Path, name: str, work: Path) -> Iterator[Line]:
     page, home = (tree / name).read_text(), work / "home"
     if not (listed := list(commands(page))):
         return
@@ -84,8 +83,8 @@ def observe_page(tree: Path, name: str, work: Path, target: Target) -> Iterator[
     auth = "bootstrap-token" in page or "binding create" in page
     # Secrets need a master key even without authentication.
     options = issuer_options(work) if auth else auth_options(work, "")[1:]
-    with target.cluster(work, *options, auth=auth) as cluster:
-        prepare(tree, page, home, cluster, target.cli)
+    with Cluster(work, *options, count=1, auth=auth) as cluster:
+        prepare(tree, page, home, cluster)
         script = "".join(
             f"{{ {command}}} >output/{number} 2>output/{number}.stderr; echo $?\n"
             for number, command in enumerate(listed)
@@ -115,4 +114,4 @@ def pages(tree: Path) -> list[str]:
 
 def observe(tree: Path, work: Path) -> Iterator[Line]:
     for name in pages(tree):
-        yield from observe_page(tree, name, work / name, single_node())
+        yield from observe_page(tree, name, work / name)

@@ -9,8 +9,7 @@ from typing import Any
 from urllib.error import HTTPError
 
 from issuer import issuer_options, jwt
-from launcher import Cluster, cli
-from server_surface import run
+from launcher import Cluster, cli, run
 from snapshot import Line
 
 ENVIRONMENTS = ["base", "development", "staging", "production", "edge"]
@@ -22,7 +21,7 @@ ROLES = {
     "author": "read@shop propose@shop:production",
     "owner": "read@shop propose,approve@shop:production",
     "provisioner": "auth read@shop:production",
-    "all-of-0.2": "read,write,delete,rollback,reveal,audit,auth,cluster,backup,propose,approve",
+    "no-bypass": "read,write,delete,rollback,reveal,audit,auth,cluster,backup,propose,approve",
 }
 TOKENS = {
     **{role: f"--role {role}" for role in ("admin", "editor", "viewer", *ROLES)},
@@ -31,7 +30,22 @@ TOKENS = {
     "outsider": "--role admin --namespace other",
     "ada": "--role owner",
 }
-BINDINGS = {"developers": "--role app --env development", "reviewers": "--role owner --namespace shop"}
+BINDINGS = {
+    "ada": "--user ada@example.com --role owner",
+    "ben": "--user ben@example.com --role owner",
+    "leaver": "--user leaver@example.com --role owner",
+    "developers": "--group developers --role app --env development",
+    "reviewers": "--group reviewers --role owner --namespace shop",
+}
+# The group of each user of the identity provider.
+GROUPS = {
+    "ada": "staff",
+    "ben": "admin",
+    "leaver": "staff",
+    "stranger": "staff",
+    "developer": "developers",
+    "reviewer": "reviewers",
+}
 DELEGATED = {
     "admin": "--role admin",
     "viewer": "--role viewer",
@@ -77,12 +91,14 @@ class Shop:
             self.run(f"role put {role} --grant {grants.replace(' ', ' --grant ')}")
         callers = {name: self.run(f"token create {name} {options}") for name, options in TOKENS.items()}
         callers["ada-again"] = self.run("token create ada --role owner")
-        for user in ("ben", "leaver"):
-            self.run(f"token create {user} --subject {user}@example.com --role owner")
-        (leaver,) = (token for token in self.cluster.call("GET", "auth/tokens")["items"] if token["name"] == "leaver")
-        self.attempt(f"token revoke {leaver['id']}")
-        groups = {"ada": "owner", "ben": "admin", "leaver": "staff", "stranger": "staff"}
-        return callers | {f"sso-{user}": jwt(user, group) for user, group in groups.items()}
+        return callers
+
+    def bind(self) -> dict[str, str]:
+        """Returns each user's token."""
+        for name, options in BINDINGS.items():
+            self.run(f"binding create {name} {options}")
+        self.run("binding delete leaver")
+        return {f"sso-{user}": jwt(user, group) for user, group in GROUPS.items()}
 
     def visible(self, token: str, kind: str) -> list[str]:
         """Returns the `plain` or `secret` values that any read returns."""
@@ -110,11 +126,17 @@ class Shop:
         yield name, [f"approves {by}" for by in authors if self.can_approve(token, authors[by], f"shop%2F{name}-{by}")]
 
 
-def observe(tree: Path, work: Path) -> Iterator[Line]:
+def observe(work: Path) -> Iterator[Line]:
     with Cluster(work, *issuer_options(work), count=1, auth=True) as cluster:
         shop = Shop(cluster)
         callers = shop.provision()
-        for name in ("admin", "editor", "provisioner", "all-of-0.2", "outsider"):
+        # The first binding ends the release's mapping of group names to roles.
+        yield (
+            "unbound-admin-group",
+            [f"writes {env}" for env in ENVIRONMENTS if shop.can_write(jwt("eve", "admin"), env)],
+        )
+        callers |= shop.bind()
+        for name in ("admin", "editor", "provisioner", "no-bypass", "outsider"):
             created = {
                 kind: shop.attempt(f"token create new {args}", callers[name]) for kind, args in DELEGATED.items()
             }
@@ -124,9 +146,3 @@ def observe(tree: Path, work: Path) -> Iterator[Line]:
         authors = {name: callers[name] for name in ("author", "ada", "sso-ada", "sso-ben")}
         for name, token in callers.items():
             yield from shop.probe(name, token, authors)
-        # The first binding ends the mapping of group names to roles, so bindings come last.
-        if "binding create" in (tree / "docs/operations/access.md").read_text():
-            for group, options in BINDINGS.items():
-                shop.run(f"binding create {group} --group {group} {options}")
-            for group in (*BINDINGS, "admin"):
-                yield from shop.probe(f"group-{group}", jwt(group, group), {"author": callers["author"]})

@@ -1,6 +1,6 @@
-"""Runs released commands with the smallest role that each one needed.
+"""Runs commands with the smallest role that each one needed in the release.
 
-The roles come from each release's permissions reference. `tests/upgrade` checks them against the released binaries.
+The roles come from the release's permissions reference. Recording the snapshots checks them against its binaries.
 """
 
 import itertools
@@ -9,106 +9,85 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from accepted import Failure
-from issuer import issuer_options
 from launcher import TIMEOUT, Cluster, clean_environment
-from snapshot import RELEASES, V0_3, V0_4, V0_5
-from target import Target
 
-# Maps the release that introduced the commands to their grants. A command runs with `--env production` if it uses `NS`,
-# which is a new namespace each time. `ID` is a pending proposal, and `REVISION` is the last write of `model`.
-COMMANDS: dict[str, dict[str, list[str]]] = {
-    V0_3: {
-        "read@NS:production": [
-            "get NS model",
-            "get NS model --version 1",
-            "list NS",
-            "history NS model",
-            "diff NS model --from 1 --to 2",
-            "export NS",
-            "rollout list NS",
-            "change list NS",
-            "change show NS ID",
-            "policy show NS",
-            "clients NS",
-            "rollout get NS canary",
-            "schema list NS",
-            "schema get NS model",
-        ],
-        "read@NS:base,production": [
-            "resolve NS",
-            "get NS shared --resolve",
-            "export NS --resolve",
-        ],
-        "read,reveal@NS:production": ["get NS api-key --reveal"],
-        "read,reveal@NS:base,production": ["resolve NS --reveal"],
-        "write@NS:production": [
-            "set NS model 3",
-            "set NS shared 3",
-            "set NS api-key new --string --secret",
-            "txn --set NS model 3",
-        ],
-        "read,write,delete@NS:production": ["import NS values.json --replace --yes", "rollout promote NS canary"],
-        "delete@NS:production": ["delete NS model"],
-        "read,delete@NS:production": ["delete NS --prefix mod --yes"],
-        "rollback@NS:production": ["rollback NS model 1"],
-        "read,propose@NS:production": [
-            "check NS",
-            "import NS values.json --dry-run",
-            "import NS values.json --propose why",
-            "set NS model 3 --propose why",
-        ],
-        "read,approve@NS:production": ["change approve NS ID", "change decline NS ID"],
-        "read,write@NS:production": [
-            "import NS values.json",
-            "edit NS model",
-            "txn --compare NS model 2 --set NS model 3",
-            "rollout start NS model 3 --steps 10,100",
-            "rollout advance NS canary",
-            "rollout pause NS canary",
-            "rollout resume NS paused",
-        ],
-        "abort@NS:production": ["rollout abort NS canary"],
-        "write@NS": ["schema put NS model schema.json"],
-        "read,write,bypass@NS:production": ["policy set NS --approvals 1"],
-        "audit": ["audit list", "audit export", "audit verify"],
-        "auth": ["token list", "role list", "binding list", "user list", "ban list", "keys list", "keys rotate data"],
-        "backup": ["backup create store.backup", "backup list"],
-        "cluster": ["cluster clear-cache"],
-        "": ["whoami", "namespaces", "status", "cluster list"],
-    },
-    V0_4: {
-        "read@NS:production": ["history NS"],
-        "read@NS:staging,production": ["diff NS --from staging --to production"],
-        "read@NS:staging,production write@NS:production": ["promote NS model --from staging --to production --yes"],
-        "read,rollback@NS:production": ["rollback NS model", "revert NS --revision REVISION"],
-        "read,reveal@NS:base,production": ["run NS -- true"],
-        "auth delete@NS:production": ["erase NS model --reason leak --yes"],
-        "": ["env list", "search model"],
-    },
-    V0_5: {
-        "read@NS:production": [
-            "rollout list NS --include-inherited",
-            "change list NS --include-inherited",
-            "clients NS --wait --fail-on-locked-out",
-        ],
-        "read@NS:staging,production write@NS:production": [
-            "promote NS --from staging --to production --accept-routine --yes --exclude canary --exclude paused",
-        ],
-        "read,write@NS:production": ["set NS model 3 --wait", "import NS values.json --wait"],
-        "auth read,reveal@NS:base,production": ["token create app --app NS"],
-        "auth read@NS": ["binding put team --group team --role viewer --namespace NS"],
-        # The previous command created this binding.
-        "auth": ["binding get team"],
-        "": ["search model --resolve"],
-    },
+# Maps grants to the commands that need them. A command runs with `--env production` if it uses `NS`, which is a new
+# namespace each time. `ID` is a pending proposal, and `REVISION` is the last write of `model`.
+GRANTS: dict[str, list[str]] = {
+    "read@NS:production": [
+        "get NS model",
+        "get NS model --version 1",
+        "list NS",
+        "history NS model",
+        "diff NS model --from 1 --to 2",
+        "export NS",
+        "rollout list NS",
+        "change list NS",
+        "change show NS ID",
+        "policy show NS",
+        "clients NS",
+        "rollout get NS canary",
+        "schema list NS",
+        "schema get NS model",
+        "history NS",
+        "rollout list NS --include-inherited",
+        "change list NS --include-inherited",
+        "clients NS --wait --fail-on-locked-out",
+    ],
+    "read@NS:base,production": ["resolve NS", "get NS shared --resolve", "export NS --resolve"],
+    "read,reveal@NS:production": ["get NS api-key --reveal"],
+    "read,reveal@NS:base,production": ["resolve NS --reveal", "run NS -- true"],
+    "write@NS:production": [
+        "set NS model 3",
+        "set NS shared 3",
+        "set NS api-key new --string --secret",
+        "txn --set NS model 3",
+    ],
+    "read,write,delete@NS:production": ["import NS values.json --replace --yes", "rollout promote NS canary"],
+    "delete@NS:production": ["delete NS model"],
+    "read,delete@NS:production": ["delete NS --prefix mod --yes"],
+    "rollback@NS:production": ["rollback NS model 1"],
+    "read,propose@NS:production": [
+        "check NS",
+        "import NS values.json --dry-run",
+        "import NS values.json --propose why",
+        "set NS model 3 --propose why",
+    ],
+    "read,approve@NS:production": ["change approve NS ID", "change decline NS ID"],
+    "read,write@NS:production": [
+        "import NS values.json",
+        "edit NS model",
+        "txn --compare NS model 2 --set NS model 3",
+        "rollout start NS model 3 --steps 10,100",
+        "rollout advance NS canary",
+        "rollout pause NS canary",
+        "rollout resume NS paused",
+        "set NS model 3 --wait",
+        "import NS values.json --wait",
+        "rollout start NS model 3 --steps 10,100 --guarded",
+        "rollout resume NS paused --ignore-token notebook",
+    ],
+    "abort@NS:production": ["rollout abort NS canary"],
+    "write@NS": ["schema put NS model schema.json"],
+    "read,write,bypass@NS:production": ["policy set NS --approvals 1"],
+    "audit": ["audit list", "audit export", "audit verify"],
+    "auth": ["token list", "role list", "binding list", "user list", "ban list", "keys list", "keys rotate data"],
+    "backup": ["backup create store.backup", "backup list"],
+    "cluster": ["cluster clear-cache"],
+    "": ["whoami", "namespaces", "status", "cluster list", "env list", "search model", "search model --resolve"],
+    "read@NS:staging,production": ["diff NS --from staging --to production"],
+    "read@NS:staging,production write@NS:production": [
+        "promote NS model --from staging --to production --yes",
+        "promote NS --from staging --to production --accept-routine --yes --exclude canary --exclude paused",
+    ],
+    "read,rollback@NS:production": ["rollback NS model", "revert NS --revision REVISION"],
+    "auth delete@NS:production": ["erase NS model --reason leak --yes"],
+    "auth read,reveal@NS:base,production": ["token create app --app NS"],
+    "auth read@NS": ["binding put team --group team --role viewer --namespace NS"],
 }
-# The commands for which a release wrongly required a larger role.
-REGRESSIONS = {V0_4: ["check NS", "edit NS model"]}
 
 
 class Command(NamedTuple):
@@ -116,13 +95,8 @@ class Command(NamedTuple):
     grants: str
 
 
-def introduced_in(commit: str) -> list[Command]:
-    return [Command(line, grants) for grants, lines in COMMANDS.get(commit, {}).items() for line in lines]
-
-
-def working_in(commit: str) -> list[Command]:
-    commands = (command for earlier in RELEASES[: RELEASES.index(commit) + 1] for command in introduced_in(earlier))
-    return [command for command in commands if command.line not in REGRESSIONS.get(commit, [])]
+_numbers = itertools.count()
+COMMANDS = [Command(line, grants) for grants, lines in GRANTS.items() for line in lines]
 
 
 def parse_grant(text: str) -> dict[str, Any]:
@@ -150,7 +124,6 @@ class Runner:
     def __init__(self, cluster: Cluster, cli: Path) -> None:
         self._cluster = cluster
         self._cli = cli
-        self._numbers = itertools.count()
         (cluster.directory / "values.json").write_text(json.dumps({"canary": 1, "paused": 1, "shared": 3}))
         (cluster.directory / "schema.json").write_text(json.dumps({"type": "integer"}))
 
@@ -173,7 +146,7 @@ class Runner:
     def error(self, command: Command) -> str:
         """Runs a command with a new token. Returns its error, or an empty string if it succeeds."""
         cluster = self._cluster
-        name = f"app-{next(self._numbers)}"
+        name = f"app-{next(_numbers)}"
         arguments = shlex.split(command.line)
         if "NS" in arguments:
             placeholders = self._populate(name)
@@ -201,14 +174,13 @@ class Runner:
         )
         return f"exit code {done.returncode}: {done.stderr}" if done.returncode else ""
 
+    def failures(self) -> dict[Command, str]:
+        """Runs every command, and returns the errors of those that fail."""
+        errors = {command: self.error(command) for command in COMMANDS}
+        return {command: error for command, error in errors.items() if error}
 
-@contextmanager
-def runner(work: Path, target: Target) -> Iterator[Runner]:
-    with target.cluster(work, *issuer_options(work), auth=True) as cluster:
-        yield Runner(cluster, target.cli)
-
-
-def differences(commands: list[Command], work: Path, target: Target) -> list[Failure]:
-    with runner(work, target) as started:
-        errors = {f"`{command.line}` fails with `{command.grants}`": started.error(command) for command in commands}
-    return [Failure(name, error) for name, error in errors.items() if error]
+    def check_roles_are_smallest(self) -> None:
+        assert self.failures() == {}
+        for line, grants in COMMANDS:
+            for smaller in smaller_roles(grants):
+                assert self.error(Command(line, smaller)), f"`{line}` needs only `{smaller}`"

@@ -1,4 +1,4 @@
-"""Extracts the public API of the binaries, the wire protocols and the Helm chart."""
+"""Extracts the public API of the binaries, the HTTP and gRPC APIs, and the Helm chart."""
 
 import http.client
 import itertools
@@ -10,15 +10,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-from launcher import TIMEOUT, Node, clean_environment, private_file
+from launcher import TIMEOUT, Node, clean_environment, private_file, run
 from snapshot import Line, output, parse
-
-
-def run(*command: str | Path, cwd: Path | None = None, **variables: str) -> str:
-    env = clean_environment() | variables
-    result = subprocess.run(command, cwd=cwd, env=env, capture_output=True, text=True, timeout=TIMEOUT, check=False)
-    assert result.returncode == 0, f"{' '.join(map(str, command))} failed:\n{result.stdout}{result.stderr}"
-    return result.stdout
 
 
 def rust_source(tree: Path) -> str:
@@ -128,23 +121,23 @@ def http_api(node: Node, source: str, released: str) -> Iterator[Line]:
 
 def grpc(tree: Path) -> Iterator[Line]:
     for file in sorted((tree / "proto/llmconfig/v1").glob("*.proto")):
-        scopes: list[tuple[str, str, list[str]]] = [("package", "", [])]
-        for text, end in re.findall(r"([^{};]*)([{};])", re.sub(r"//.*", "", file.read_text())):
-            kind, name, facts = scopes[-1]
-            text = " ".join(text.split())
-            keyword, _, rest = text.partition(" ")
-            if keyword == "package":
-                scopes[0] = keyword, rest, []
-            elif keyword == "rpc":
-                method, _, signature = rest.partition("(")
-                facts.append(f"{method.strip()}: ({signature}")
-            elif field := re.fullmatch(r"(.*?) ?(\w+) = (\d+)( \[.*)?", text):
-                group = f" in {name.rpartition('.')[2]}" * (kind == "oneof")
-                facts.append(f"{field[3]} {field[2]}: {field[1]}{group}".removesuffix(": "))
-            if end == "{":
-                scopes.append((keyword, f"{name}.{rest}", facts if keyword == "oneof" else []))
-            elif end == "}" and scopes.pop()[0] in ("service", "message", "enum"):
-                yield f"grpc {kind} {name}", facts
+        for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", file.read_text(), re.M | re.S):
+            yield f"grpc {service}", re.findall(r"^ +rpc (\w+)", body, re.M)
+
+
+def mcp(cli: Path, node: Node) -> Iterator[Line]:
+    client = {"protocolVersion": "2024-11-05", "capabilities": {}, "clientInfo": {"name": "test", "version": "0"}}
+    messages: list[dict[str, Any]] = [
+        {"id": 1, "method": "initialize", "params": client},
+        {"method": "notifications/initialized"},
+        {"id": 2, "method": "tools/list"},
+    ]
+    requests = "".join(json.dumps({"jsonrpc": "2.0", **message}) + "\n" for message in messages)
+    env = clean_environment() | {"LLM_CONFIG_ENDPOINTS": node.address, "LLM_CONFIG_FILE": str(node.data / "none")}
+    printed = subprocess.check_output([cli, "mcp", "shop"], input=requests, env=env, text=True, timeout=TIMEOUT)
+    responses = {response["id"]: response for response in map(json.loads, printed.splitlines())}
+    for tool in responses[2]["result"]["tools"]:
+        yield f"mcp {tool['name']}", fields(tool["inputSchema"], True)
 
 
 def arguments(page: str, usage: str) -> Iterator[str]:
@@ -220,8 +213,7 @@ def error_codes(source: str) -> Iterator[Line]:
 
 def metrics(tree: Path) -> Iterator[Line]:
     """Reads the metrics catalog, since an idle node omits many metrics. A server test keeps the catalog up to date."""
-    paths = (tree / "docs/reference/metrics.md", tree / "monitoring/METRICS.md")  # Version 0.2 uses the second path.
-    catalog = next(path for path in paths if path.exists()).read_text()
+    catalog = (tree / "docs/reference/metrics.md").read_text()
     groups: dict[str, list[str]] = {}
     for name, kind, labels in sorted(re.findall(r"^\| `(\w+)` +\| (\w+) +\|(.*?)\|", catalog, re.M)):
         facts = groups.setdefault(re.findall(r"llm_config(?:_raft)?|[^_]+", name)[0], [])
@@ -232,6 +224,11 @@ def metrics(tree: Path) -> Iterator[Line]:
 def helm(tree: Path) -> Iterator[Line]:
     schema = json.loads((tree / "cluster/helm/llm-config-manager/values.schema.json").read_text())
     nested = {name: value for name, value in schema["properties"].items() if "properties" in value}
-    yield "helm values", [fact for fact in fields(schema, True) if fact.partition(".")[0] not in nested]
+
+    def values(part: Any) -> list[str]:
+        # Helm validates the values together with the chart's defaults, so users needn't set a required one.
+        return [fact.replace("!:", ":") for fact in fields(part, True)]
+
+    yield "helm values", [fact for fact in values(schema) if fact.partition(".")[0] not in nested]
     for name, value in (nested | schema.get("definitions", {})).items():
-        yield f"helm {name}", [*fields(value, True)] or [f"type: {type_of(value)}"]
+        yield f"helm {name}", values(value) or [f"type: {type_of(value)}"]

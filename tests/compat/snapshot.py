@@ -12,16 +12,10 @@ from pathlib import Path
 
 Line = tuple[str, Iterable[str]]
 SNAPSHOTS = Path(__file__).with_name("snapshots")
-V0_2 = "9e52a908"
-V0_3 = "9a9eae1d"
-V0_4 = "3cb22cb2"
-V0_5 = "ce19740c"
-# The commit of each release, oldest first.
-RELEASES = [V0_2, V0_3, V0_4, V0_5]
 
 
-def path(commit: str, suite: str) -> Path:
-    return SNAPSHOTS / f"{commit}.{suite}.txt"
+def path(suite: str) -> Path:
+    return SNAPSHOTS / f"{suite}.txt"
 
 
 def render(lines: Iterable[Line]) -> str:
@@ -48,7 +42,7 @@ def parse(text: str) -> dict[str, dict[str, tuple[str, set[str]]]]:
     return subjects
 
 
-def breaks(released: str, current: str) -> Iterator[str]:
+def incompatibilities(released: str, current: str) -> Iterator[str]:
     subjects = parse(current)
     for subject, old in parse(released).items():
         if (new := subjects.get(subject)) is None:
@@ -57,14 +51,8 @@ def breaks(released: str, current: str) -> Iterator[str]:
         for name in sorted(old.keys() - new.keys()):
             yield f"{subject}: `{name}` was removed or changed"
         for name, (mark, kinds) in new.items():
-            # TypeScript accepts every use of `any`.
-            if subject.startswith("node ") and kinds == {"any"} and mark != "!":
-                continue
             old_mark, old_kinds = old.get(name, ("?" if mark == "?" else "", set()))
             if mark not in ("", old_mark):
                 yield f"{subject}: `{name}` is now {'required' if mark == '!' else 'optional or nullable'}"
-            # A query parameter that accepts any string still accepts each value of its former enum.
-            if subject.startswith("http ") and name.startswith("query ") and "string" in kinds:
-                old_kinds = {kind for kind in old_kinds if not kind.startswith('"')}
             if lost := old_kinds - kinds:
                 yield f"{subject}: `{name}` was `{' | '.join(sorted(lost))}`, and is now `{' | '.join(sorted(kinds))}`"

@@ -1,61 +1,58 @@
-"""Renders the same values with a released chart and the current chart, and compares what they would deploy."""
+"""Renders the same values with the released chart and the current chart, and compares what they would deploy."""
 
 import json
 import os
 import platform
 import re
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import accepted
+import breaks
 import pytest
-from launcher import ROOT
+from launcher import ROOT, run
 from ruamel.yaml import YAML
-from server_surface import run
-from snapshot import RELEASES, V0_2, V0_3, V0_4, V0_5
 
 S3 = {"url": "s3://backups/llm-config"}
 NO_EGRESS = {"networkPolicy": {"automaticEgress": False}}
-# Maps each release to the values files that it was the first to support.
-VALUES: dict[str, dict[str, dict[str, Any]]] = {
-    V0_2: {
-        "defaults": {},
-        "hourly": {"backup": {"schedule": "0 * * * *", "keep": 48}},
-        "monitoring": {"monitoring": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}},
-    },
-    V0_3: {
-        "s3": {"backup": {"s3": S3}},
-        "s3-nightly": {"backup": {"s3": S3, "schedule": "17 2 * * *"}},
-        "no-egress": NO_EGRESS,
-        "no-egress-argo-cd": NO_EGRESS | {"bootstrap": {"enabled": False}},
-        "no-egress-restore": NO_EGRESS | {"restore": {"file": "store.backup", "token": "first"}},
-    },
-    V0_4: {"no-rbac": {"rbac": {"create": False}, "auth": {"joinTokenSecret": "join-token"}}},
-    V0_5: {
-        "off-site": {"backup": {"enabled": False, "offSite": S3}},
-        "off-site-endpoint": {"backup": {"offSite": S3 | {"endpoint": "https://s3.example:9000"}}},
-        "off-site-secret": {"backup": {"offSite": S3 | {"credentialsSecret": "s3"}}},
-        "off-site-no-egress": NO_EGRESS | {"backup": {"offSite": S3}},
-        "s3-frequent": {"backup": {"s3": S3, "frequentSchedule": "*/5 * * * *", "deadlineSeconds": 600}},
-        "jobs": {"jobs": {"podLabels": {"team": "platform"}, "extraEnv": [{"name": "NO_PROXY", "value": ".svc"}]}},
-        "no-rbac-generated-token": {"rbac": {"create": False}},
-    },
+VALUES: dict[str, dict[str, Any]] = {
+    "defaults": {},
+    "hourly": {"backup": {"schedule": "0 * * * *", "keep": 48}},
+    "monitoring": {"monitoring": {"serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}},
+    "s3": {"backup": {"s3": S3}},
+    "s3-nightly": {"backup": {"s3": S3, "schedule": "17 2 * * *"}},
+    "no-egress": NO_EGRESS,
+    "no-egress-argo-cd": NO_EGRESS | {"bootstrap": {"enabled": False}},
+    "no-egress-restore": NO_EGRESS | {"restore": {"from": "store.backup"}},
+    "no-rbac": {"rbac": {"create": False}, "auth": {"joinTokenSecret": "join-token"}},
+    "off-site": {"backup": {"enabled": False, "offSite": S3}},
+    "off-site-endpoint": {"backup": {"offSite": S3 | {"endpoint": "https://s3.example:9000"}}},
+    "off-site-secret": {"backup": {"offSite": S3 | {"credentialsSecret": "s3"}}},
+    "off-site-no-egress": NO_EGRESS | {"backup": {"offSite": S3}},
+    "s3-frequent": {"backup": {"s3": S3, "frequentSchedule": "*/5 * * * *", "deadlineSeconds": 600}},
+    "jobs": {"jobs": {"podLabels": {"team": "platform"}, "extraEnv": [{"name": "NO_PROXY", "value": ".svc"}]}},
+    "no-rbac-generated-token": {"rbac": {"create": False}},
 }
-# The values files that a release wrongly rejected. They must render, but there is nothing to compare them with.
-REGRESSIONS = {V0_4: ["no-egress-argo-cd", "no-egress-restore"]}
 
 
 @pytest.fixture(scope="session")
-def helm(shared_directory: Path) -> str:
+def helm() -> str:
     if "HELM" in os.environ:
         return os.environ["HELM"]
     if platform.machine() != "x86_64":
         pytest.skip("the bundled helm needs x86-64; set HELM")
-    # Several workers can need the tools at the same time.
-    command: list[str | Path] = ["flock", shared_directory / "helm.lock", ROOT / "cluster/test/tools.sh"]
-    return subprocess.check_output(command, text=True).strip() + "/helm"
+    return subprocess.check_output([ROOT / "cluster/test/tools.sh"], text=True).strip() + "/helm"
+
+
+@pytest.fixture
+def offline() -> Iterator[dict[str, str]]:
+    """The variables that keep Helm away from the developer's clusters and credentials."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        endpoint = f"https://127.0.0.1:{closed.getsockname()[1]}"
+        yield {"KUBECONFIG": os.devnull, "HELM_KUBEAPISERVER": endpoint, "HELM_KUBETOKEN": "dummy"}
 
 
 def network_rules(spec: Any) -> Iterator[str]:
@@ -73,7 +70,7 @@ def describe(resource: Any) -> Iterator[str]:
     spec = resource.get("spec")
     match resource["kind"]:
         case "CronJob":
-            # In `accepted.py`, an asterisk would also match other schedules.
+            # In `breaks.py`, an asterisk would also match other schedules.
             yield f"runs at `{spec['schedule'].replace('*', '_')}`"
         case "NetworkPolicy":
             yield from network_rules(spec)
@@ -81,9 +78,9 @@ def describe(resource: Any) -> Iterator[str]:
             yield f"has {spec['replicas']} replicas"
 
 
-def render(helm: str, tree: Path, values: Path) -> set[str]:
+def render(helm: str, offline: dict[str, str], tree: Path, values: Path) -> set[str]:
     chart = tree / "cluster/helm/llm-config-manager"
-    manifests = run(helm, "template", "lcm", chart, "--set=fullnameOverride=lcm", "-f", values, KUBECONFIG=os.devnull)
+    manifests = run(helm, "template", "lcm", chart, "--set=fullnameOverride=lcm", "-f", values, cwd=tree, **offline)
     facts = set()
     for resource in filter(None, YAML(typ="safe").load_all(manifests)):
         # A Job's name ends with a hash of its template.
@@ -94,16 +91,13 @@ def render(helm: str, tree: Path, values: Path) -> set[str]:
     return facts
 
 
-def test_released_values(commit: str, released_tree: Path, helm: str, tmp_path: Path) -> None:
+def test_released_values(released_tree: Path, helm: str, offline: dict[str, str], tmp_path: Path) -> None:
     differences = []
-    for earlier in RELEASES[: RELEASES.index(commit) + 1]:
-        for name, values in VALUES.get(earlier, {}).items():
-            file = tmp_path / f"{name}.json"
-            file.write_text(json.dumps(values))
-            current = render(helm, ROOT, file)
-            if name in REGRESSIONS.get(commit, []):
-                continue
-            released = render(helm, released_tree, file)
-            differences += [f"{name} no longer has {fact}" for fact in released - current]
-            differences += [f"{name} now has {fact}" for fact in current - released]
-    accepted.check(commit, "chart", sorted(differences))
+    for name, values in VALUES.items():
+        file = tmp_path / f"{name}.json"
+        file.write_text(json.dumps(values))
+        released = render(helm, offline, released_tree, file)
+        current = render(helm, offline, ROOT, file)
+        differences += [f"{name} no longer has {fact}" for fact in released - current]
+        differences += [f"{name} now has {fact}" for fact in current - released]
+    breaks.check("chart", differences)

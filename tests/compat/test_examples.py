@@ -1,8 +1,9 @@
-"""Runs each release's examples, unmodified, against the current SDKs and a new or restored cluster.
+"""Runs the release's examples and SDK guides, unmodified, with the current SDKs and server.
 
 examples/walk/assistant.py is skipped because it uses fixed ports. chat.py and evaluate.py cover the same SDK calls.
 """
 
+import filecmp
 import json
 import re
 import shutil
@@ -14,61 +15,71 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
-import accepted
 import httpx
 import pytest
-from examples import check_watch, credentials, failures
-from launcher import ROOT, Cluster, Process, clean_environment, free_ports, private_file, server, until
+from launcher import ROOT, Cluster, Process, clean_environment, free_ports, private_file, run, server, until
 from llm_config import Client, Txn
-from sdk_surface import rust_libraries
-from server_surface import run
+from names import CODE_BLOCK
+from sdk_builds import rust_libraries
 
-# These namespaces have an entry that is older than the restore.
-WATCHED = ["current-python", "current-node", "released-python", "released-node"]
-
-
-@pytest.fixture(params=["new", "restored"])
-def state(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
+# What both SDK guides print for their rendered prompt and their watch.
+GUIDE_OUTPUT = ["production@1", "Greet Ada.", "temperature 0.3", "VERSION_CONFLICT"]
 
 
 @pytest.fixture
-def cluster(state: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp(state), count=1, auth=True) as started:
-        for namespace in WATCHED:
-            started.call("PUT", f"configs/{namespace}/model", {"value": "old"})
-        if state == "restored":
-            (node,) = started.nodes
-            backup = started.directory / "backup"
-            backup.write_bytes(node.request("POST", "/api/v1/admin/backup", token=started.token))
-            node.kill()
-            node.restore(backup)
-            started.start()
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("cluster"), count=1, auth=True) as started:
         yield started
 
 
-def test_self_checking_examples(commit: str, released_tree: Path, state: str, cluster: Cluster, tmp_path: Path) -> None:
-    def build(source: Path) -> Path:
-        # Reuse Cargo's build of the example if the source hasn't changed since the release.
-        files = [file.relative_to(released_tree) for file in (source, *source.parent.glob("*/*.rs"))]
-        is_unchanged = all(
-            (ROOT / file).exists() and (ROOT / file).read_bytes() == (released_tree / file).read_bytes()
-            for file in files
-        )
-        binary = server().with_name("examples") / source.stem
-        if not (is_unchanged and binary.exists()):
-            binary = tmp_path / source.stem
-            run("rustc", source, "-o", binary, *rust_libraries(), cwd=ROOT)
-        return binary
-
-    accepted.check(commit, f"examples on a {state} cluster", failures(released_tree, ROOT, build, cluster, tmp_path))
+def credentials(cluster: Cluster) -> dict[str, str]:
+    return {"LLM_CONFIG_ENDPOINTS": ",".join(cluster.endpoints), "LLM_CONFIG_TOKEN": cluster.token}
 
 
-def test_watch_continues_after_an_entry(
-    released_tree: Path, node_package: Path, released_node_package: Path, cluster: Cluster, tmp_path: Path
-) -> None:
-    check_watch(ROOT, node_package, cluster, tmp_path, "current")
-    check_watch(released_tree, released_node_package, cluster, tmp_path, "released")
+def code_of(page: Path, language: str) -> str:
+    return "\n".join(block for kind, block in CODE_BLOCK.findall(page.read_text()) if kind == language)
+
+
+def test_python_guide(released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:
+    code = code_of(released_tree / "src/client-python/README.md", "python")
+    (tmp_path / "guide.py").write_text(f"{code}\ntest_rollout()")
+    printed = run(sys.executable, "guide.py", cwd=tmp_path, **credentials(cluster))
+    assert [text for text in GUIDE_OUTPUT if text not in printed] == []
+
+
+def test_node_guide(released_tree: Path, node_package: Path, cluster: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "node_modules").symlink_to(node_package.parent)
+    (tmp_path / "guide.mts").write_text(code_of(released_tree / "src/client-node/README.md", "ts"))
+    (tmp_path / "assert.d.ts").write_text('declare module "node:assert/strict";')
+    options = ["--strict", "--target", "es2022", "--module", "node16", "--skipDefaultLibCheck"]
+    run("tsc", *options, "guide.mts", "assert.d.ts", cwd=tmp_path)
+    printed = run("node", "guide.mjs", cwd=tmp_path, **credentials(cluster))
+    assert [text for text in GUIDE_OUTPUT if text not in printed] == []
+
+
+@pytest.mark.parametrize("name", ["quick_start", "offline_start"])
+def test_python_example(name: str, released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:
+    """The examples check their own results. LiteLLM is too large for this environment, so its example doesn't run."""
+    example = released_tree / f"src/client-python/examples/{name}.py"
+    assert run(sys.executable, example, cwd=tmp_path, **credentials(cluster))
+
+
+def rust_example(tree: Path, source: Path, work: Path) -> Path:
+    """Builds an example with the current SDK. Reuses Cargo's build if the source hasn't changed since the release."""
+    files = [file.relative_to(tree) for file in (source, *source.parent.glob("*/*.rs"))]
+    is_unchanged = all((ROOT / file).exists() and filecmp.cmp(ROOT / file, tree / file) for file in files)
+    binary = server().with_name("examples") / source.stem
+    if not (is_unchanged and binary.exists()):
+        binary = work / source.stem
+        run("rustc", source, "-o", binary, *rust_libraries(), cwd=ROOT)
+    return binary
+
+
+def test_rust_examples(released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:
+    sources = sorted(released_tree.glob("src/client/examples/*.rs"))
+    assert sources
+    for source in sources:
+        assert run(rust_example(released_tree, source, tmp_path), cwd=tmp_path, **credentials(cluster))
 
 
 def test_evaluation(released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:

@@ -10,9 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from subprocess import PIPE, Popen
 
-from launcher import ROOT, TIMEOUT
-from sdk_surface import node_package, rust_libraries
-from server_surface import run
+from launcher import ROOT, TIMEOUT, run
+from sdk_builds import node_package, rust_libraries
 
 from .cluster import SoakCluster
 

@@ -3,9 +3,8 @@
 import threading
 from pathlib import Path
 
-from launcher import ROOT, Cluster, Node, clean_environment, cli
+from launcher import ROOT, Cluster, Node, clean_environment, cli, run
 from llm_config import TLS, Client
-from server_surface import run
 
 HISTORY_LIMIT = 10
 RETENTION = [

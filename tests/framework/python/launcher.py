@@ -57,6 +57,14 @@ def clean_environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith("LLM_CONFIG_")}
 
 
+def run(*command: str | Path, cwd: Path | None = None, **variables: str) -> str:
+    """Runs a command that must succeed, and returns its stdout. The keywords are environment variables."""
+    env = clean_environment() | variables
+    result = subprocess.run(command, cwd=cwd, env=env, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    assert result.returncode == 0, f"{' '.join(map(str, command))} failed:\n{result.stdout}{result.stderr}"
+    return result.stdout
+
+
 def until(condition: Callable[[], T | None], what: str, timeout: float = TIMEOUT) -> T:
     """Polls `condition` until it returns a truthy value, and returns that value. Retries network and HTTP errors."""
     deadline, pause, last = time.monotonic() + timeout, 0.002, None

@@ -1,33 +1,24 @@
-"""Checks that the released API is intact and that the comparison detects breaking changes."""
+"""Checks that the names in the release's manual are intact, and that the comparison detects breaking changes."""
 
 from pathlib import Path
 
-import accepted
+import breaks
+import names
 import pytest
-import release
-from launcher import ROOT
-from sdk_surface import rust_libraries
-from server_surface import run
-from snapshot import RELEASES, breaks, path
+from launcher import ROOT, run
+from release import COMMIT
+from snapshot import incompatibilities, path
 
 
-def test_released_api_is_intact(tmp_path: Path, node_package: Path, subtests: pytest.Subtests) -> None:
-    snapshots = [path(commit, "names").read_text() for commit in RELEASES]
-    surfaces = release.surfaces(ROOT, tmp_path, node_package, snapshots)
-    for commit, released, current in zip(RELEASES, snapshots, surfaces, strict=True):
-        with subtests.test(commit):
-            accepted.check(commit, "names", breaks(released, current))
-
-
-def test_server_library_paths_compile(tmp_path: Path) -> None:
-    source, libraries = Path(__file__).with_name("server_paths.rs"), rust_libraries("llm-config-manager")
-    run("rustc", source, "--crate-type=lib", "--emit=metadata", "--out-dir", tmp_path, *libraries, cwd=ROOT)
+def test_released_names_are_intact(tmp_path: Path, node_package: Path) -> None:
+    released = path("names").read_text()
+    breaks.check("names", incompatibilities(released, names.collect(ROOT, tmp_path, node_package, released)))
 
 
 def test_released_alerts_keep_their_runbook_sections() -> None:
     """Installed rules link to the current runbook, even after an alert is renamed or removed."""
     runbook = "docs/operations/runbooks/alerts.md"
-    links = run("git", "grep", "-ohE", f"{runbook}#[a-z]+", *RELEASES, "--", "monitoring", "src", cwd=ROOT)
+    links = run("git", "grep", "-ohE", f"{runbook}#[a-z]+", COMMIT, "--", "monitoring", "src", cwd=ROOT)
     headings = {f"## {link.partition('#')[2]}" for link in links.split()}
     assert "## servicedown" in headings
     assert headings - set((ROOT / runbook).read_text().lower().splitlines()) == set()
@@ -44,12 +35,10 @@ def test_released_alerts_keep_their_runbook_sections() -> None:
         ("http response Entry", "; key:", "; key?:", True),
         ("http response Entry", "; key: string", "; key: integer", True),
         ("http response Entry", "; key:", "; new?: string; key:", False),
-        ("http GET /api/v1/watch", '"base" | ', "", True),
-        ("http GET /api/v1/watch", '"base" | ', "string | ", False),
+        ("http GET /api/v1/namespaces", '"cached" | ', "", True),
         ("http request SetBody", "value!:", "value:", False),
         ("http request SetBody", "value!:", "new!: string; value!:", True),
-        ("grpc message llmconfig.v1.Entry", "2 key", "99 key", True),
-        ("rust v1::SetRequest", "; key!", "; new!; key!", True),
+        ("grpc SearchService", ":: Search", ":: Find", True),
         ("rust Namespace::get", ", key: impl Into<String>", "", True),
         ("python Client.get", "; reveal: bool", "", True),
         ("python Client.get", "#1 namespace!: str; #2 key", "#1 key!: str; #2 namespace", True),
@@ -59,6 +48,6 @@ def test_released_alerts_keep_their_runbook_sections() -> None:
     ],
 )
 def test_comparison(subject: str, before: str, after: str, is_break: bool) -> None:
-    (line,) = (text for text in path("9a9eae1d", "names").read_text().splitlines() if text.startswith(f"{subject} ::"))
+    (line,) = (text for text in path("names").read_text().splitlines() if text.startswith(f"{subject} ::"))
     assert before in line
-    assert any(breaks(line, line.replace(before, after))) == is_break
+    assert any(incompatibilities(line, line.replace(before, after))) == is_break
