@@ -5,8 +5,6 @@ from typing import Any, Literal, TypeVar
 
 from world import Place
 
-from features import is_after_0_5
-
 
 @dataclass(kw_only=True)
 class Action:
@@ -128,7 +126,7 @@ AnyAction = TypeVar("AnyAction", bound=Action)
 
 def with_implied_options(action: AnyAction) -> AnyAction:
     """`force` implies `restore_rotated`, unless a fingerprint limits it to the plan that the user reviewed."""
-    if isinstance(action, RevertTo) and action.force and not action.planned and is_after_0_5():
+    if isinstance(action, RevertTo) and action.force and not action.planned:
         return replace(action, restore_rotated=True)
     return action
 
@@ -227,26 +225,22 @@ class Schema(Action):
     maximum: int | None
 
 
-class AccessAction(Action):
-    """A line of an access pipeline, which the binaries up to 0.4 can't repeat."""
-
-
 @dataclass
-class SecretSchema(AccessAction):
+class SecretSchema(Action):
     """Sets a schema for `api-key` that accepts every string."""
 
     namespace: str
 
 
 @dataclass
-class PutRole(AccessAction):
+class PutRole(Action):
     """Puts a caller's first role again, unchanged."""
 
     caller: str
 
 
 @dataclass
-class PutBinding(AccessAction):
+class PutBinding(Action):
     """Binds one of the `REBOUND` users to the `viewer` role, or to their original role."""
 
     user: str
@@ -283,7 +277,7 @@ class Browse(Action):
 
 
 class ClientAction(Action):
-    """Concerns the jobs or the worker, which the binaries up to 0.4 don't support."""
+    """Concerns the jobs or the worker."""
 
 
 @dataclass

@@ -9,8 +9,6 @@ from state import Changes, Proposal, State, Value, is_secret
 from undo import identity, restore, revert, revert_to, serve_again, was_rotated
 from world import API_KEY, KEYS, LOOKUP_ORDER, MASK, Place
 
-from features import has_origins, is_after_0_5
-
 Require = Callable[..., bool]
 """`Expectation.require`, which records an objection unless the condition is true."""
 
@@ -90,7 +88,7 @@ def revert_to_point(state: State, changes: Changes, write: a.RevertTo, require: 
     known = used_keys(state, write.scope)
     require(known, "the environment has no history")
     require(known.issuperset(write.keys), "a listed key has no history")
-    if is_after_0_5() and not write.keys and not write.restore_rotated:
+    if not write.keys and not write.restore_rotated:
         changes.kept_secrets = {place for place in places if was_rotated(state, revision, place)}
     for place in places:
         revert_to(state, changes, then, place)
@@ -142,7 +140,7 @@ def supersedes(state: State, write: a.EntryWrite | a.BulkWrite, earlier: Proposa
     if isinstance(write, a.Import) and isinstance(old, a.Import):
         keys = edited.union(file_of(earlier.basis, old))
         return write.replace or not keys.isdisjoint(file_of(state, write))
-    if isinstance(write, a.PromoteFrom) and isinstance(old, a.PromoteFrom) and has_origins():
+    if isinstance(write, a.PromoteFrom) and isinstance(old, a.PromoteFrom):
         # The console always accepts routine replacements.
         is_routine = write.accept_routine or write.via == "console"
         selected = set(write.keys or KEYS).difference(write.exclude)

@@ -26,14 +26,6 @@ from properties import Attempt, Properties, check_false_conflicts, may_conflict
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION, TOO_NEW
 
-from features import (
-    can_forget_checks,
-    has_guarded_rollouts,
-    has_plans,
-    has_repeatable_puts,
-    is_after_0_5,
-    tracks_silent_clients,
-)
 from model import Expectation, declares_secrets
 
 # Counts each kind of action by interface and by whether it succeeded.
@@ -89,30 +81,20 @@ class Checker(ExitStack):
                 )
             case a.Txn() if action.filler:
                 # The model doesn't predict what a preview, a review or a revert does with filler entries.
-                return is_after_0_5() and not (action.preview or action.propose)
-            case a.RevertTo(restore_rotated=True) if not is_after_0_5():
-                return False
+                return not (action.preview or action.propose)
             case a.Revert(place, version) if self.state.revision_of(place, version) in self.state.fillers:
                 return False
             case a.Revert(place, version) | a.RevertTo(_, place, version):
                 return self.state.revision_of(place, version) not in {0, *self.state.unordered}
-            case a.Start(guarded=True) | a.Resume(ignore=[_, *_]):
-                return has_guarded_rollouts()
             case a.Approve(title) | a.Decline(title):
                 return title in self.proposal_scopes
             case a.Browse(place):
                 return self.state.stored(place) is not None
             case a.Restore():
                 return self.state.backup is not None
-            case a.AccessAction() if not has_repeatable_puts():
-                return False
-            case a.ForgetCheck():
-                return can_forget_checks()
             case a.SecretSchema(namespace) if namespace not in self.state.secret_schemas:
                 # The model doesn't predict which proposals and plans a secret's new schema outdates.
                 return not (self.state.proposals or self.state.plan)
-            case a.ClientAction() if not tracks_silent_clients():
-                return False
             case a.Job(view):
                 # A user who ships a value that the jobs have rejected has no guarantees.
                 return all(value.data not in TOO_NEW.values() for value in self.state.layered(*view, None).values())
@@ -192,7 +174,7 @@ class Checker(ExitStack):
                 isinstance(action, a.Import) and action.propose and not declares_secrets(action)
             ):
                 wanted[previews.check_plan] = plan(a.with_implied_options(numbered(action, self.state)))
-        if isinstance(action, a.Approve) and has_plans():
+        if isinstance(action, a.Approve):
             wanted[previews.check_saved_plan] = review(action, self.proposal_scopes[action.title])
         return {check: self.run(command) for check, command in wanted.items()}
 
@@ -206,7 +188,7 @@ class Checker(ExitStack):
         document = json.loads(planned.stdout) if planned and not planned.returncode else None
         attempt = self.properties.prepare(action, document)
         has_notice = attempt.notices_about("override") or attempt.notices_about("hidden")
-        if isinstance(action, a.Approve) and action.via == "cli" and has_notice and is_after_0_5():
+        if isinstance(action, a.Approve) and action.via == "cli" and has_notice:
             # A reviewer sees the notices before the approval, and not after it.
             shown_proposal = self.run(show_proposal(action))
             attempt.printed = shown_proposal.stdout + shown_proposal.stderr
@@ -292,13 +274,13 @@ class Checker(ExitStack):
             if not isinstance(action, a.Reveal | a.Browse | a.Backup | a.Plan | a.History | a.AwaitClients):
                 yield from self.check_served()
                 yield from self.check_workloads(action)
-                if has_guarded_rollouts() and not self.has_diverged:
+                if not self.has_diverged:
                     yield from (self.violation(*fault) for fault in guards.check(self.deployment, self.state, action))
                 if found := observe.list_differences(self.deployment, self.state):
                     yield self.violation(10, f"an environment lists the wrong {next(iter(found))[0]}", str(found))
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
                 yield self.violation(2, "the bypass was not audited")
-            if is_after_0_5() and not expected.objections:
+            if not expected.objections:
                 yield from (self.violation(*fault) for fault in audit.check(self.deployment, expected, last_record))
                 yield from self.check_approvals(attempt)
                 if attempt.notices is not None:

@@ -24,8 +24,6 @@ from llm_config import Client, LiveConfig, Options
 from workloads import Workloads
 from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, NEIGHBOR, PEOPLE, TOKEN_USER, WORKER, Place
 
-from features import tracks_silent_clients
-
 SHELL = Path(__file__).with_name("shell.sh")
 # The size of a debug server's change log. Other servers ignore the variable, and keep 100,000 entries.
 CHANGE_LOG_ENTRIES = 300
@@ -100,29 +98,25 @@ class Deployment:
             for namespace, environment in APPLICATIONS
         }
         self.workloads = Workloads(stack, directory, self.cluster.endpoints)
-        if tracks_silent_clients():
-            self.run("cli admin role put partner --grant read,reveal@acme --grant read@shop").check_returncode()
-            self.run("cli admin token create partner --service --role partner >partner.token").check_returncode()
-            self.workloads.start_partner()
+        self.run("cli admin role put partner --grant read,reveal@acme --grant read@shop").check_returncode()
+        self.run("cli admin token create partner --service --role partner >partner.token").check_returncode()
+        self.workloads.start_partner()
 
     def provision(self) -> None:
-        def create(method: str, path: str, **body: Any) -> Any:
-            # A new cluster needs a moment to activate its latest format.
-            return until(lambda: self.call(method, path, body), path)
-
         for name in CUSTOM:
-            create("PUT", f"environments/{name}")
+            self.call("PUT", f"environments/{name}", {})
         for caller, grants in GRANTS.items():
             token = self.cluster.token
             for index, (permissions, environments) in enumerate(grants.items() if caller != "admin" else ()):
                 role = f"{caller}-{index}"
-                create("PUT", f"auth/roles/{role}", grants=[{"actions": permissions.split()}])
+                self.call("PUT", f"auth/roles/{role}", {"grants": [{"actions": permissions.split()}]})
                 scope = {"roles": [role], "environments": [] if environments == ENVIRONMENTS else environments}
                 if caller in PEOPLE:
-                    create("POST", "auth/bindings", name=role, group=caller, **scope)
+                    self.call("POST", "auth/bindings", {"name": role, "group": caller, **scope})
                     token = jwt(caller, caller, lifetime_hours=1000)
                 else:
-                    token = create("POST", "auth/tokens", name=caller, service=caller != TOKEN_USER, **scope)["token"]
+                    body = {"name": caller, "service": caller != TOKEN_USER, **scope}
+                    token = self.call("POST", "auth/tokens", body)["token"]
             self.cluster.call("GET", "auth/whoami", token=token)
             private_file(self.directory / f"{caller}.token", token)
 
@@ -285,9 +279,7 @@ class Deployment:
 
         def has_reported(client: Any) -> bool:
             expected = rejections.get(client["name"], set())
-            if (listed := client.get("rejected_rollouts")) is None:
-                # A release only reports that a value failed to parse.
-                return bool(client["problem"]) == any(place.key == LIMIT for place in expected)
+            listed = client["rejected_rollouts"]
             return {Place(item["namespace"], item["environment"], item["key"]) for item in listed} == expected
 
         def have_reported() -> bool:

@@ -11,8 +11,6 @@ import actions as a
 from state import State
 from world import API_KEY, FILLER, GRANTS, JOB_TOKEN, LAYERS, LIMIT, REASON, SECRET_SCHEMA, WORKER, Place
 
-from features import has_origins, has_plans
-
 STEP_MINUTES = 10
 WORKER_TOKEN_ID = '"$(operate token-id)"'
 
@@ -104,10 +102,8 @@ def can_plan(write: a.Write) -> bool:
             return False
         # The client reads exports, and works out what `--replace` deletes.
         case a.Import(_, source, replaces):
-            return has_origins() and isinstance(source, dict) and not replaces
-        case a.Rollback(_, None):
-            return has_origins()
-    return has_plans()
+            return isinstance(source, dict) and not replaces
+    return True
 
 
 def cli(action: a.Action, state: State) -> str | None:
@@ -256,7 +252,7 @@ def intent(write: a.EntryWrite | a.BulkWrite) -> dict[str, Any]:
     scope = {"namespace": write.scope[0], "env": write.scope[1]}
     match write:
         case a.Set() | a.Delete() | a.Txn():
-            return {"write": present(operations=operations(write, **scope), compare_secrets=has_origins() or None)}
+            return {"write": present(operations=operations(write, **scope), compare_secrets=True)}
         case a.Import(_, dict(file)):
             sets = [{"op": "set", **scope, "key": key, "value": value} for key, value in file.items()]
             rules = {"allow_empty": write.allow_empty, "detect_secrets": write.detect_secrets}
@@ -388,12 +384,12 @@ def console(action: a.Action, state: State) -> str | None:
             return submit(
                 f"import/{namespace}?env={environment}", "save", "propose", document=document(action), **options
             )
-        case a.Rollback(place, None) if has_origins():
+        case a.Rollback(place, None):
             return submit(url("difference", place), previous=1, expected=version(place))
         case a.Rollback(place, int(old)):
             return submit(url("difference", place), version=old, expected=version(place))
         # The console always accepts routine replacements.
-        case a.PromoteFrom(accept_routine=False, force=False) if has_origins():
+        case a.PromoteFrom(accept_routine=False, force=False):
             return None
         case a.PromoteFrom((namespace, target), source, keys, prune, exclude=()):
             selection = "".join(f" key={key}" for key in keys) or " all=1"

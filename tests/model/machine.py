@@ -40,15 +40,6 @@ from world import (
     prompt,
 )
 
-from features import (
-    can_forget_checks,
-    has_guarded_rollouts,
-    has_origins,
-    has_plans,
-    has_repeatable_puts,
-    is_after_0_5,
-    tracks_silent_clients,
-)
 from model import Expectation
 
 T = TypeVar("T")
@@ -120,11 +111,11 @@ class Machine(RuleBasedStateMachine):
         return self.pick(earlier) if earlier and self.one_in(4) else self.value(key)
 
     def is_guarded(self) -> bool:
-        return has_guarded_rollouts() and self.one_in(3)
+        return self.one_in(3)
 
     def tokens_to_ignore(self) -> tuple[str, ...]:
         """Never returns the applications' token, because a user who overrules them ships an unusable value."""
-        if not has_guarded_rollouts() or self.one_in(2):
+        if self.one_in(2):
             return ()
         return self.pick([(JOB_TOKEN,), ("ci",), ("worker", JOB_TOKEN)])
 
@@ -134,7 +125,7 @@ class Machine(RuleBasedStateMachine):
         self.check(action)
         odds = OVERFLOW_ODDS_AFTER_REMOVAL if has_removed(action, before, self.state) else OVERFLOW_ODDS
         # A change log of the full size is slow to overflow, so a sequence does that only once.
-        if is_after_0_5() and self.one_in(odds) and not self.checker.deployment.has_full_size_log:
+        if self.one_in(odds) and not self.checker.deployment.has_full_size_log:
             self.check(a.Overflow())
 
     def check(self, action: a.Action) -> None:
@@ -172,8 +163,7 @@ class Machine(RuleBasedStateMachine):
     def write(self, write: a.EntryWrite | a.BulkWrite) -> None:
         if not self.checker.is_possible(write):
             return
-        if has_plans() or isinstance(write, a.Txn | a.Import | a.Rollback):
-            write.preview = self.one_in(3)
+        write.preview = self.one_in(3)
         can_propose = not isinstance(write, a.Resume)
         if can_propose and self.one_in(2 if self.state.policies_of(write.scope[0]) else 5):
             self.perform(replace(write, propose=self.title()))
@@ -213,16 +203,16 @@ class Machine(RuleBasedStateMachine):
         state = self.state
         options = [self.edit, self.use_secret, self.start_rollout, self.administer] * 3
         options += [self.import_file, self.import_file, self.roll_back]
-        options += [self.promote, self.promote, *[self.revert] * 4, self.read_history, self.erase] * has_plans()
-        options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3] * has_plans()
+        options += [self.promote, self.promote, *[self.revert] * 4, self.read_history, self.erase]
+        options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3]
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         options += [self.unblock] * 2 * bool(state.blocked)
-        options += [self.rerun_pipeline, self.repeat_and_roll_back, self.redeploy_and_revert] * has_origins()
-        options += [self.write_large_transaction, self.ship_releases, self.hotfix, self.hotfix] * is_after_0_5()
-        options += [self.review_with_checks] * can_forget_checks()
-        options += [self.reapply_access, self.rebind] * has_repeatable_puts()
-        options += [self.run_job, self.canary_with_jobs, self.lock_out] * tracks_silent_clients()
+        options += [self.rerun_pipeline, self.repeat_and_roll_back, self.redeploy_and_revert]
+        options += [self.write_large_transaction, self.ship_releases, self.hotfix, self.hotfix]
+        options += [self.review_with_checks]
+        options += [self.reapply_access, self.rebind]
+        options += [self.run_job, self.canary_with_jobs, self.lock_out]
         self.pick(options)()
         self.steps += 1
         for step, action in self.scheduled:
@@ -238,7 +228,7 @@ class Machine(RuleBasedStateMachine):
             place = self.pick(places)
             for step in (
                 a.Pause(place),
-                a.Resume(place, force=has_plans(), bypass=True, ignore=self.tokens_to_ignore()),
+                a.Resume(place, force=True, bypass=True, ignore=self.tokens_to_ignore()),
                 a.Advance(place, bypass=True),
             ):
                 self.run(replace(step, via=self.pick(INTERFACES)))
@@ -267,7 +257,7 @@ class Machine(RuleBasedStateMachine):
     def roll_back(self) -> None:
         place = self.place(likely=[*self.state.history, *self.state.rollouts])
         version = self.pick(range(1, len(self.state.versions(place)) + 1) or [1])
-        self.write(a.Rollback(place, None if has_plans() and self.one_in(2) else version))
+        self.write(a.Rollback(place, None if self.one_in(2) else version))
 
     def repeat_and_roll_back(self) -> None:
         """Writes a value again, as a retried job, a colleague or a later deploy does, and then rolls the entry back."""
@@ -291,9 +281,8 @@ class Machine(RuleBasedStateMachine):
         source = self.pick([environment for environment in ("staging", *ENVIRONMENTS) if environment != scope[1]])
         keys = tuple(key for key in KEYS if self.one_in(4))
         write = a.PromoteFrom(scope, source, keys, self.one_in(2), force=self.one_in(2))
-        if has_origins():
-            write.accept_routine = self.one_in(2)
-            write.exclude = (self.pick(KEYS),) * self.one_in(4)
+        write.accept_routine = self.one_in(2)
+        write.exclude = (self.pick(KEYS),) * self.one_in(4)
         self.write(write)
 
     def rerun_pipeline(self) -> None:
@@ -419,7 +408,7 @@ class Machine(RuleBasedStateMachine):
         points.sort(key=lambda point: -state.revision_of(*point))
         place, version = self.pick(points if self.one_in(3) else points[:5])
         revert_to = a.RevertTo(self.scope(), place, version, (self.pick(KEYS),) * self.one_in(4))
-        revert_to.restore_rotated = is_after_0_5() and self.one_in(6)
+        revert_to.restore_rotated = self.one_in(6)
         reverts: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, version), revert_to]
         self.write(replace(self.pick(reverts), force=self.one_in(2)))
 
@@ -444,7 +433,7 @@ class Machine(RuleBasedStateMachine):
         if self.one_in(4):
             self.push_through(self.pick([a.Delete(Place(*scope, API_KEY)), a.Rollback(Place(*scope, API_KEY), None)]))
         revert = a.RevertTo(place[:2], *point, force=self.one_in(3))
-        revert.restore_rotated = is_after_0_5() and self.one_in(6)
+        revert.restore_rotated = self.one_in(6)
         if revert.force and self.one_in(2):
             revert.bypass = True
             self.run(a.Plan(revert))
@@ -477,7 +466,7 @@ class Machine(RuleBasedStateMachine):
             source = place._replace(environment="development" if place.environment == "staging" else "staging")
             if self.state.stable(source) == self.state.stable(place):
                 self.run(a.Set(source, value))
-            write = a.PromoteFrom(place[:2], source.environment, (place.key,), accept_routine=has_origins())
+            write = a.PromoteFrom(place[:2], source.environment, (place.key,), accept_routine=True)
             self.push_through(replace(write, force=self.one_in(4)))
         elif kind is a.Start:
             self.push_through(a.Start(place, value, guarded=self.is_guarded()))
@@ -564,7 +553,7 @@ class Machine(RuleBasedStateMachine):
         place = self.place([LIMIT, PROMPT])
         start = a.Start(place, self.new_or_earlier_value(place.key), self.pick([50, 50, 100]), self.one_in(2))
         start.guarded = self.is_guarded()
-        if has_plans() and self.one_in(2):
+        if self.one_in(2):
             start = replace(start, percent=self.pick([0, 0, 50]), users=(self.pick(NAMED_USERS),))
         if place[:2] in APPLICATIONS and self.one_in(4):
             self.perform(replace(start, value=UNUSABLE[place.key], timed=True, bypass=True))
@@ -578,14 +567,14 @@ class Machine(RuleBasedStateMachine):
         if rollout and not rollout.is_usable:
             self.write(a.Abort(place))
         elif rollout and rollout.is_paused and self.one_in(2):
-            self.write(a.Resume(place, force=has_plans() and self.one_in(2), ignore=self.tokens_to_ignore()))
+            self.write(a.Resume(place, force=self.one_in(2), ignore=self.tokens_to_ignore()))
         elif not self.one_in(3):
             steps = [a.Advance(place), a.Advance(place), a.Promote(place), a.Promote(place, force=True)]
             self.write(self.pick([*steps, a.Abort(place)]))
         elif self.one_in(2):
             self.write(a.Set(place, self.value(place.key)))
         else:
-            self.perform(a.Pause(place, preview=has_plans() and self.one_in(3)))
+            self.perform(a.Pause(place, preview=self.one_in(3)))
 
     def alert_or_wait(self) -> None:
         if any(rollout.is_timed for rollout in self.state.rollouts.values()) and self.one_in(2):
@@ -634,7 +623,7 @@ class Machine(RuleBasedStateMachine):
 
     def decide(self) -> None:
         title = self.pick(list(self.checker.proposal_scopes if self.one_in(10) else self.state.proposals))
-        callers = [*CALLERS, *CHECKS] if can_forget_checks() else CALLERS
+        callers = [*CALLERS, *CHECKS]
         self.perform(a.Decline(title) if self.one_in(6) else a.Approve(title), callers=callers)
         if title in self.state.proposals and self.one_in(2):
             self.perform(a.Approve(title), callers=callers)

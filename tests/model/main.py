@@ -2,7 +2,6 @@
 
 import argparse
 import itertools
-import os
 import random
 import re
 import subprocess
@@ -25,8 +24,6 @@ from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import STEPS, Machine
 from properties import CASES
-
-from features import can_forget_checks, has_plans, has_repeatable_puts, is_after_0_5, tracks_silent_clients
 
 # Each attempt starts a node, so the default of five minutes is mostly waiting.
 engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
@@ -119,10 +116,9 @@ class Search:
 
 def describe(failure: Failure) -> str:
     commands, sequence = "\n".join(failure.transcript), ", ".join(map(str, failure.actions))
-    release = f"RELEASE={commit} " if (commit := os.environ.get("RELEASE")) else ""
     return (
         f"\nFAILED with seed {failure.seed}: {failure.violation.title}\n{failure.violation.details}\n\n"
-        f"Run `make model {release}MODEL_ARGS=--shell`, and paste:\n\n{commands}\n\nFor known.py: [{sequence}]"
+        f"Run `make model MODEL_ARGS=--shell`, and paste:\n\n{commands}\n\nFor known.py: [{sequence}]"
     )
 
 
@@ -162,14 +158,6 @@ def check_examples() -> list[str]:
 def print_counts(counts: Counts) -> list[str]:
     """Prints the results of each action, and returns the actions that never succeeded."""
     kinds = [kind for kind in vars(a).values() if isinstance(kind, type) and issubclass(kind, a.Action)]
-    if not tracks_silent_clients():
-        kinds = [kind for kind in kinds if not issubclass(kind, a.ClientAction)]
-    if not has_repeatable_puts():
-        kinds = [kind for kind in kinds if not issubclass(kind, a.AccessAction)]
-    if not can_forget_checks():
-        kinds.remove(a.ForgetCheck)
-    if not is_after_0_5():
-        kinds.remove(a.Overflow)
     print(f"\n{'ACTION':12} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):
@@ -208,9 +196,7 @@ def main() -> int:
         print(*checker.transcript, *(f"FAILED: {found.title}\n{found.details}" for found in violations), sep="\n")
         return int(bool(violations))
 
-    errors = [] if options.no_known else check_known_failures()
-    if is_after_0_5() and not options.no_known:
-        errors += check_examples()
+    errors = [] if options.no_known else check_known_failures() + check_examples()
     COUNTS.clear()
     CASES.clear()
     search = Search([] if options.no_known else KNOWN, options.keep_going, options.only)
@@ -225,7 +211,7 @@ def main() -> int:
     idle = print_counts(counts)
     if CASES and not search.counts_before_shrinking:
         print(f"\n{'CASE':50} SUCCEEDED", *(f"{case:50} {CASES[case]:9}" for case in sorted(CASES)), sep="\n")
-    if not (options.minutes and has_plans()):
+    if not options.minutes:
         idle = [name for name in idle if name in ALWAYS_REQUIRED]
     if idle and not search.failures:
         errors.append(f"never succeeded: {', '.join(idle)}")

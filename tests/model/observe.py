@@ -31,8 +31,6 @@ from world import (
     Place,
 )
 
-from features import lists_inherited_on_request
-
 # The first part of a key is the kind of fact.
 Facts = dict[tuple[Any, ...], Any]
 # The expected and the actual value of each fact that differs.
@@ -100,8 +98,7 @@ def list_differences(deployment: Deployment, state: State) -> Differences:
     """Compares each environment's lists of rollouts and proposals, with and without the inherited ones."""
     expected: Facts = {}
     actual: Facts = {}
-    options = ["", "&include_inherited=true"] if lists_inherited_on_request() else [""]
-    for environment, option in product(ENVIRONMENTS, options):
+    for environment, option in product(ENVIRONMENTS, ["", "&include_inherited=true"]):
         query = f"env={environment}&limit=1000{option}"
         sources = LOOKUP_ORDER[environment] if option else [environment]
         if state.rollouts:

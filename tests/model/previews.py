@@ -9,7 +9,6 @@ import actions as a
 from state import Edits, Effects, Served, State, Value, is_secret
 from world import API_KEY, ENVIRONMENTS, KEYS, MASK, PRODUCTION, PROTECTS, Place
 
-from features import has_origins, has_plans, is_after_0_5
 from model import Expectation
 
 # Each fault has a symptom and details.
@@ -79,7 +78,7 @@ def check_saved_plan(plan: Any, expected: Expectation, succeeded: bool) -> Fault
     """Checks the plan of a proposal, or a plan that is applied later."""
     if succeeded:
         yield from check_effects("plan", plan, expected) if plan else [("succeeded although its plan failed", "")]
-        if plan and isinstance(expected.action, a.Approve) and has_origins():
+        if plan and isinstance(expected.action, a.Approve):
             yield from check_promotion_source(plan, expected.before, expected.action)
 
 
@@ -167,7 +166,7 @@ def check_plan(plan: Any, expected: Expectation, succeeded: bool) -> Faults:
     assert isinstance(write, a.Write)
     if plan:
         yield from check_effects("plan", plan, expected)
-        if succeeded and is_after_0_5():
+        if succeeded:
             yield from check_secret_warnings(plan, expected)
         kinds = {notice["kind"] for notice in plan["notices"]}
         is_denied = plan["missing_permission"] or (plan["needs_approval"] and not write.bypass)
@@ -183,8 +182,7 @@ def check_dry_run(dry_run: Any, expected: Expectation, succeeded: bool) -> Fault
         if succeeded and not depends_on_reports(expected):
             yield "succeeded although its dry run failed", ""
         return
-    if has_plans():
-        yield from check_effects("dry run", dry_run, expected)
+    yield from check_effects("dry run", dry_run, expected)
     # A dry run is also for callers who will propose or confirm the write.
     if not (succeeded or expected.preview):
         yield "failed although its dry run succeeded", ""

@@ -4,8 +4,6 @@ import actions as a
 from state import Changes, Origin, State, is_secret
 from world import Place
 
-from features import is_after_0_5
-
 
 def promote(state: State, changes: Changes, write: a.PromoteFrom, source: Place, target: Place) -> None:
     value = state.stable(source)
@@ -31,12 +29,9 @@ def is_routine(state: State, source: Place, target: Place) -> bool:
         return True
     entry = state.path(source)[-1]
     copies = {revision for revision in writes_of(state, entry, target) if revision > chosen and state.stored(entry)}
-    if not is_after_0_5():
-        return bool(copies)
-    # Whatever was routine in 0.5 still is, unless the copy was undone. This only adds the copies that the source's
-    # parent got while an override in the source hid them.
-    was_routine = not copies.isdisjoint(kept_revisions(state, entry))
-    return was_routine or has_served(state, source, target)
+    # A copy counts unless it was undone, even if the source's parent got it while an override in the source hid it.
+    has_kept_copy = not copies.isdisjoint(kept_revisions(state, entry))
+    return has_kept_copy or has_served(state, source, target)
 
 
 def writes_of(state: State, place: Place, target: Place) -> list[int]:
@@ -92,6 +87,6 @@ def has_hotfix_since(state: State, source: Place, target: Place) -> bool:
 
     inherited = state.path(target)[-1]
     is_fix = bool(state.stored(inherited) and state.origins[inherited] & (Origin.BYPASS | Origin.CANARY))
-    if is_fix and is_after_0_5():
+    if is_fix:
         is_fix = not has_served(state, source, inherited)
     return is_newer_edit(target) or (is_fix and is_newer_edit(inherited))

@@ -18,8 +18,6 @@ from releases import FULL_SERIES, Series, check_next_release, is_ready
 from timeline import ABSENT, Snapshot, Timeline, encode, take_snapshot
 from world import API_KEY, KEYS, LIMIT, NAMESPACES, PROMPT, REASON, Place, is_granted
 
-from features import has_origins, is_after_0_5
-
 # Each fault has a guarantee, a symptom and details.
 Faults = Iterator[tuple[int, str, str]]
 # The commands that print the warnings of their plan.
@@ -99,10 +97,9 @@ class Properties:
         except (HTTPError, ValueError):
             # The entry or the version doesn't exist.
             return attempt
-        if version == "latest" and has_origins():
+        if version == "latest":
             attempt.equal_versions = self.equal_versions(action.place)
-            # The binaries of 0.5 skip every repeat.
-            if are_retries(attempt.equal_versions) or not is_after_0_5():
+            if are_retries(attempt.equal_versions):
                 revision = attempt.equal_versions[-1]["revision"]
         before = self.timeline.before(revision)
         after = self.timeline.after(revision)
@@ -137,7 +134,7 @@ class Properties:
         """Observes the result of an action that succeeded."""
         yield from self.check_action(attempt)
         is_outage = isinstance(attempt.action, a.Overflow | a.Restart | a.Restore)
-        if is_after_0_5() and (is_outage or self.timeline is not attempt.basis):
+        if is_outage or self.timeline is not attempt.basis:
             for place, series in self.series.items():
                 if series.count and is_ready(place, self.timeline):
                     yield from check_next_release(self.deployment, place, series)
@@ -218,8 +215,6 @@ class Properties:
 
     def check_hotfixes(self, attempt: Attempt, write: a.Action, served: Snapshot) -> Faults:
         """Whoever replaces a hotfix is told so. `attempt` is the write itself, or its last approval."""
-        if not is_after_0_5():
-            return
         replaced = attempt.hotfixes.replaced(attempt.basis.served, served)
         for place, hotfix in replaced.items():
             yield from check_hotfix_notice(attempt, place, hotfix, "")
@@ -248,8 +243,6 @@ def check_hotfix_notice(attempt: Attempt, place: Place, hotfix: Hotfix, audience
 
 def check_author_notices(proposed: Attempt, approval: Attempt, served: Snapshot) -> Faults:
     """A proposal's author was told about the hotfixes that were already served when they proposed it."""
-    if not is_after_0_5():
-        return
     for place, hotfix in approval.hotfixes.replaced(approval.basis.served, served).items():
         is_unchanged = proposed.basis.served[place] == approval.basis.served[place]
         if is_unchanged and hotfix in proposed.hotfixes.served_at(place, proposed.basis.served):
@@ -258,7 +251,7 @@ def check_author_notices(proposed: Attempt, approval: Attempt, served: Snapshot)
 
 def check_timed_replacements(attempt: Attempt, served: Snapshot) -> Faults:
     for place, hotfix in attempt.hotfixes.replaced(attempt.basis.served, served).items():
-        if is_after_0_5() and place not in attempt.hotfixes.announced:
+        if place not in attempt.hotfixes.announced:
             yield 28, "the timer replaced a hotfix that no plan mentioned", f"{place} served {hotfix}"
 
 
@@ -299,7 +292,7 @@ def count_cases(attempt: Attempt) -> None:
 def check_repeat_notice(attempt: Attempt, served: Snapshot) -> Faults:
     """A rollback without a version says so if it skips versions or changes nothing, and never claims that falsely."""
     action = attempt.action
-    if not (isinstance(action, a.Rollback) and attempt.equal_versions and is_after_0_5()):
+    if not (isinstance(action, a.Rollback) and attempt.equal_versions):
         return
     if attempt.notices is None:
         return

@@ -6,14 +6,10 @@ from observe import Facts
 from state import State
 from world import NAMESPACES
 
-from features import has_repeatable_puts
-
 AUDIT_TYPES = ("schema.put", "policy.set", "auth.role_put", "auth.binding_create")
 
 
 def is_repeat(state: State, action: a.Action) -> bool:
-    if not has_repeatable_puts():
-        return False
     match action:
         case a.Schema(namespace, int(maximum)):
             return state.maximums.get(namespace) == maximum

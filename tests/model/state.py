@@ -9,8 +9,6 @@ from actions import BulkWrite, EntryWrite
 from assignment import receives_candidate
 from world import ENVIRONMENTS, FILLER, KEYS, LAYERS, MASK, PLACES, PROTECTS, UNUSABLE, USERS, Place, is_granted
 
-from features import has_origins, is_after_0_5
-
 
 class Value(NamedTuple):
     data: Any
@@ -237,14 +235,13 @@ class State:
     def before_change(self, place: Place) -> "State":
         """Returns the state that a rollback returns to by default. It skips retries of a plaintext value."""
         versions, value = self.versions(place), self.stored(place)
-        if not (has_origins() and value) or value.is_secret:
+        if not value or value.is_secret:
             return self.before_latest(place)
         first = len(versions)
         while first > 1 and versions[first - 2] == value:
             first -= 1
         are_retries = len(set(self.authorships[place][first - 1 :])) == 1
-        # The binaries of 0.5 skip every repeat.
-        if is_after_0_5() and not are_retries:
+        if not are_retries:
             return self.before_latest(place)
         return self.at(self.revision_of(place, first) - 1)
 

@@ -1,12 +1,8 @@
 """The names, people and values in the test. There are few of each, so that actions collide."""
 
-import os
 from typing import Any, NamedTuple
 
-from features import has_plans
-
-# The binaries of 0.3 have no custom environments.
-CUSTOM = () if os.environ.get("RELEASE") and not has_plans() else ("qa",)
+CUSTOM = ("qa",)
 NAMESPACES = ("shop", "acme")
 # What an application of each namespace reads, highest priority first.
 LAYERS = {"shop": ("shop",), "acme": ("acme", "shop")}
