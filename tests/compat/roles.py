@@ -174,9 +174,9 @@ class Runner:
         )
         return f"exit code {done.returncode}: {done.stderr}" if done.returncode else ""
 
-    def failures(self) -> dict[Command, str]:
-        """Runs every command, and returns the errors of those that fail."""
-        errors = {command: self.error(command) for command in COMMANDS}
+    def failures(self, commands: list[Command] = COMMANDS) -> dict[Command, str]:
+        """Runs the commands, and returns the errors of those that fail."""
+        errors = {command: self.error(command) for command in commands}
         return {command: error for command, error in errors.items() if error}
 
     def check_roles_are_smallest(self) -> None:

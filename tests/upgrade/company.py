@@ -7,31 +7,37 @@ from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
-import released
-from issuer import jwt
 from launcher import Cluster, Node, clean_environment, until
+from released import RELEASED
 
 # The statuses of reading production, reading base and writing base.
-EDITOR, VIEWER, PRODUCTION_ONLY, REJECTED = (200, 200, 200), (200, 200, 403), (200, 403, 403), (401, 401, 401)
+EDITOR = (200, 200, 200)
+VIEWER = (200, 200, 403)
+REJECTED = (401, 401, 401)
 
 
 @dataclass
 class Company:
     cluster: Cluster
-    release: released.Release
+    # The nodes that the CLI connects to. Defaults to all running nodes.
+    endpoints: list[Node] | None = None
 
-    def run(self, line: str, token: str = "", binary: Path | None = None, fails: bool = False) -> str:
-        """Runs a CLI command. Returns its stdout, or its stderr if it is expected to fail."""
+    def attempt(self, line: str, token: str = "", binary: Path = RELEASED.cli) -> "subprocess.CompletedProcess[str]":
         directory = self.cluster.directory
+        nodes = self.endpoints or self.running()
         env = clean_environment() | {
             "LLM_CONFIG_FILE": str(directory / "no-contexts"),
             "LLM_CONFIG_TOKEN": token or self.cluster.token,
-            "LLM_CONFIG_ENDPOINTS": ",".join(f"{node.host}:{node.ports.grpc}" for node in self.running()),
+            "LLM_CONFIG_ENDPOINTS": ",".join(f"{node.host}:{node.ports.grpc}" for node in nodes),
         }
-        command = [str(binary or self.release.cli), *line.split()]
-        result = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=False)
-        assert (result.returncode != 0) == fails, f"{line}:\n{result.stdout}{result.stderr}"
-        return (result.stderr if fails else result.stdout).strip()
+        command = [str(binary), *line.split()]
+        return subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=False)
+
+    def run(self, line: str, token: str = "", binary: Path = RELEASED.cli) -> str:
+        """Runs a CLI command that must succeed, and returns its stdout."""
+        result = self.attempt(line, token, binary)
+        assert result.returncode == 0, f"{line}:\n{result.stdout}{result.stderr}"
+        return result.stdout.strip()
 
     def running(self) -> list[Node]:
         return [node for node in self.cluster.nodes if node.runs()]
@@ -44,16 +50,6 @@ class Company:
         for node in self.running():
             self.get(node, "configs/lab/key")
             assert [access(node, token) for token in expected] == list(expected.values()), f"node {node.number}"
-
-    def check_protection(self, value: int) -> None:
-        """Checks that the released CLI can change production only through a proposal."""
-        (self.cluster.directory / "import.json").write_text('{"limit": 0}')
-        for line in ("set shop limit 0", "import import.json --namespace shop"):
-            assert "--propose" in self.run(f"{line} --env production", fails=True)
-        proposal = self.run(f"set shop limit {value} --env production --propose why")
-        for user in ("ada", "dan"):
-            self.run(f"change approve shop {proposal} --env production", jwt(user, "Team"))
-        assert self.get(self.cluster.leader(), "configs/shop/limit")["value"] == value
 
 
 def access(node: Node, token: str) -> tuple[int, int, int]:

@@ -1,4 +1,4 @@
-"""Locates the builds of the releases, and runs applications that use their SDKs."""
+"""Locates the binaries of the release and of the tree under test, and runs applications that use their SDKs."""
 
 import json
 import os
@@ -8,81 +8,97 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any
+from threading import Lock
+from typing import Any, NamedTuple
 from unittest.mock import patch
 
-import snapshot
-from launcher import ROOT, Cluster, clean_environment, cli, server
-from sdk_surface import node_package, rust_libraries
-from server_surface import run
+from launcher import ROOT, TIMEOUT, Cluster, clean_environment, cli, run, server
+from sdk_builds import node_package, rust_libraries
 
 SOURCES = Path(__file__).with_name("applications")
 
 
-class Release:
-    """The output of `cluster/test/e2e/build-release`."""
-
-    def __init__(self, commit: str) -> None:
-        directory = Path(os.environ["RELEASES_DIR"]) / f"release-{commit}"
-        self.commit, self.tree = commit, directory / "tree"
-        self.server, self.cli = directory / "target/debug/llm-config-manager", directory / "target/debug/llm-config"
+class Build(NamedTuple):
+    name: str
+    tree: Path
+    server: Path
+    cli: Path
 
     def compile(self, source: Path, binary: Path) -> None:
-        # The released CLI depends on the released Rust SDK, so link against the same libraries.
+        # The CLI depends on the Rust SDK, so link against the same libraries.
         with patch.dict(os.environ, LLM_CONFIG_SERVER=str(self.server)):
             libraries = rust_libraries(self.cli.name)
         run("rustc", source, "-o", binary, *libraries, cwd=self.tree)
 
 
-class Current(Release):
-    """The tree under test and its binaries, for a test that runs with both released and current clients."""
-
-    def __init__(self) -> None:
-        self.commit = "current"
-        self.tree = ROOT
-        self.server = server()
-        self.cli = cli()
+_release = Path(os.environ["RELEASE_DIR"])
+_binaries = _release / "target/debug"
+RELEASED = Build("released", _release / "tree", _binaries / "llm-config-manager", _binaries / "llm-config")
+CURRENT = Build("current", ROOT, server(), cli())
 
 
-V0_2 = Release(snapshot.V0_2)
-V0_3 = Release(snapshot.V0_3)
-V0_4 = Release(snapshot.V0_4)
-V0_5 = Release(snapshot.V0_5)
+def released_cluster(directory: Path, *options: str, **variables: str) -> Cluster:
+    """Returns three nodes with authentication, which will start on the release."""
+    cluster = Cluster(directory, *options, auth=True, variables=variables)
+    for node in cluster.nodes:
+        node.command[0] = str(RELEASED.server)
+    return cluster
 
 
 class Application:
-    """A running program from `applications`."""
+    """A running program from `applications`, with a live config of `shop` in production. Any SDK error ends it."""
 
     def __init__(self, sdk: str, process: "subprocess.Popen[str]") -> None:
-        self.sdk, self._process = sdk, process
+        self.sdk = sdk
+        self._process = process
+        self._lock = Lock()
 
-    def values_for(self, users: Sequence[str]) -> dict[str, dict[str, Any]]:
+    def _call(self, *words: object) -> Any:
         assert self._process.stdin
         assert self._process.stdout
-        print(*users, file=self._process.stdin, flush=True)
-        line = self._process.stdout.readline()
+        with self._lock:
+            print(*words, file=self._process.stdin, flush=True)
+            line = self._process.stdout.readline()
         assert line, f"the {self.sdk} application exited"
-        return dict(zip(users, json.loads(line), strict=True))
+        return json.loads(line)
+
+    def write(self, key: str, value: int, expected_version: int) -> int:
+        """Writes an entry, reads it back, and returns its new version."""
+        return int(self._call("write", key, value, expected_version))
+
+    def serve(self, key: str, users: Sequence[str]) -> list[dict[str, Any]]:
+        """Returns each user's values, and tracks a use of `key`. The use fails if `retired` has the same value."""
+        return list(self._call("serve", key, *users))
+
+    def values(self) -> dict[str, Any]:
+        return self.serve("model", ["anyone"])[0]
+
+    def exit(self) -> None:
+        self._process.communicate(timeout=TIMEOUT)
+        assert self._process.returncode == 0, f"the {self.sdk} application failed"
 
 
-def build_applications(directory: Path, release: Release = V0_2) -> None:
-    node_package(release.tree, directory)
-    shutil.copy(SOURCES / "users.mjs", directory)
-    (directory / "python").symlink_to(release.tree / "src/client-python")
-    release.compile(SOURCES / "users.rs", directory / "users")
+def build_applications(build: Build, directory: Path) -> Path:
+    node_package(build.tree, directory)
+    shutil.copy(SOURCES / "shop.mjs", directory)
+    (directory / "python").symlink_to(build.tree / "src/client-python")
+    build.compile(SOURCES / "shop.rs", directory / "shop")
+    return directory
 
 
 @contextmanager
-def applications(directory: Path, cluster: Cluster, token: str = "") -> Iterator[list[Application]]:
-    """Runs one application for each SDK. `directory` must have been passed to `build_applications`."""
-    http = ",".join(node.url for node in cluster.nodes)
-    grpc = ",".join(f"{node.host}:{node.ports.grpc}" for node in cluster.nodes)
+def applications(directory: Path, cluster: Cluster, token: str) -> Iterator[list[Application]]:
+    """Runs one application for each SDK, from the result of `build_applications`. `shop` must have the key `model`."""
     commands: dict[str, list[str | Path]] = {
-        "Python": [sys.executable, SOURCES / "users.py", http],
-        "Node": ["node", directory / "users.mjs", http],
-        "Rust": [directory / "users", grpc],
+        "python": [sys.executable, SOURCES / "shop.py"],
+        "node": ["node", directory / "shop.mjs"],
+        "rust": [directory / "shop"],
     }
-    env = clean_environment() | {"PYTHONPATH": str(directory / "python")} | ({"TOKEN": token} if token else {})
+    env = clean_environment() | {
+        "PYTHONPATH": str(directory / "python"),
+        "LLM_CONFIG_ENDPOINTS": ",".join(cluster.endpoints),
+        "LLM_CONFIG_TOKEN": token,
+    }
     with ExitStack() as stack:
         started = []
         for sdk, command in commands.items():

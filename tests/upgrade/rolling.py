@@ -8,8 +8,9 @@ from pathlib import Path
 
 from launcher import Cluster, Node, until
 
-# Compare states and compact the log often enough for a test to cover both.
-VARIABLES = {"LLM_CONFIG_TEST_COMPARISON_SECONDS": "2", "LLM_CONFIG_TEST_SNAPSHOT_ENTRIES": "200"}
+# Compare states and compact the log often enough for a test to cover both. A node abandons a digest that takes
+# longer than the comparison period, so a shorter period fails on a busy machine.
+VARIABLES = {"LLM_CONFIG_TEST_COMPARISON_SECONDS": "5", "LLM_CONFIG_TEST_SNAPSHOT_ENTRIES": "200"}
 
 
 def metrics(node: Node, name: str) -> list[float]:
@@ -35,7 +36,7 @@ def check_states_match(cluster: Cluster, upgraded: Node) -> None:
     """Waits for two more state comparisons, so that the second one covers every write so far."""
 
     def has_agreed(since: float) -> bool:
-        # A 0.2 leader does not start a comparison while the cluster is idle.
+        # A write gives the nodes a new state to compare.
         cluster.call("PUT", "configs/comparison/tick", {"value": 0})
         return metrics(upgraded, "llm_config_state_agreed_timestamp_seconds")[0] > since
 
@@ -45,8 +46,5 @@ def check_states_match(cluster: Cluster, upgraded: Node) -> None:
         assert metrics(node, "llm_config_state_differs") == [0] * len(cluster.nodes), f"as seen by node {node.number}"
 
 
-def wait_for_new_format(cluster: Cluster) -> None:
-    until(
-        lambda: any("command format format=6" in node.log.read_text() for node in cluster.nodes),
-        "command format 6 is active",
-    )
+def active_format(node: Node) -> int:
+    return int(metrics(node, "llm_config_format_active")[0])

@@ -1,25 +1,22 @@
-"""Under load, upgrades a cluster, downgrades it, upgrades it again and finalizes the upgrade."""
+"""Upgrades a cluster, and downgrades it under load. The release must read everything that the new nodes stored."""
 
 import json
 from pathlib import Path
 from typing import Any
 
-import pytest
-import released
 from company import EDITOR, REJECTED, VIEWER, Company
 from issuer import jwt
-from launcher import TIMEOUT, Cluster, Node, Ports, cli, free_ports, server, until
-from load import COUNTERS, check_counters, writers
+from launcher import Node, Ports, free_ports, until
+from load import Load
+from released import CURRENT, RELEASED, applications
 from rolling import VARIABLES, check_states_match, metrics, restart, start
 
-# Maps each release to its newest command format.
-FORMATS = {released.V0_3: 6, released.V0_4: 7, released.V0_5: 8}
-# Format 9 stores the kind of each of these pauses. Each is also the key of a rollout.
+# The causes of a pause. Each is also the key of a rollout.
 PAUSES = ("manual", "changed", "rejected", "predicted", "copied")
 
 
 def use_features(company: Company, name: str, binary: Path) -> dict[str, tuple[int, int, int]]:
-    """Writes every kind of record, using the namespace `name`. Returns the access that the new callers should have."""
+    """Writes entries, rollouts, proposals and access rules, using the namespace `name`. Returns the access that the new callers should have."""
 
     def run(line: str, token: str = "") -> str:
         return company.run(line, token, binary)
@@ -49,7 +46,7 @@ def use_features(company: Company, name: str, binary: Path) -> dict[str, tuple[i
         f"role put {name} --grant read,reveal@lab",
         f"role put {name}-team --grant read,write@lab --grant read,write@{name}",
         f"binding create {name} --group {name} --role {name}-team",
-        f"token create {name}-user --subject {name}@example.com --role viewer",
+        f"binding create {name}-user --user {name}@example.com --role viewer",
         f"user block --subject id-{name}-leaver",
         f"policy set {name} --env production --approvals 1",
         f"set {name} urgent 1 --env production --bypass incident",
@@ -72,10 +69,10 @@ def read_features(company: Company, node: Node, name: str) -> dict[str, Any]:
     lines = [f"export {name} --env production --resolve", f"get {name} api-key --reveal"]
     lines += [f"history {name} limit", f"schema list {name}"]
     lines += [f"history {name} rollout/{key}" for key in ("paused", "aborted", "promoted")]
-    lines.append(f"get {name} rollout/running --version 2")  # A restore pauses the rollout, which adds a version.
+    # A restore pauses the running rollouts, which adds a version.
+    lines += [f"get {name} rollout/running --version 2", f"get {name} rollout/guarded --env staging --version 4"]
     lines += [f"change list {name} --env production", f"policy show {name} --env production"]
-    if FORMATS[company.release] >= 8:
-        lines += [f"history {name} rollout/{key} --env staging" for key in PAUSES]
+    lines += [f"history {name} rollout/{key} --env staging" for key in PAUSES]
     return {line: json.loads(company.run(f"{line} --output json --endpoints {node.address}")) for line in lines}
 
 
@@ -89,26 +86,16 @@ def join_from_snapshot(company: Company) -> None:
     cluster.nodes.append(node)
     node.start()
     until(lambda: node.passes("live"), "node 4 is listening")
-    company.run(f"cluster add --id 4 --raft {host}:{ports.raft} --http {node.address} --grpc {host}:{ports.grpc}")
+    company.run(
+        f"cluster add --id 4 --raft {host}:{ports.raft} --http {node.address} --grpc {host}:{ports.grpc}",
+        binary=CURRENT.cli,
+    )
     node.wait_until_ready()
     until(lambda: any(metrics(node, 'llm_config_raft_snapshot_duration_seconds_count{op="install"}')), "a snapshot")
     until(lambda: cluster.call("POST", "cluster/members/4/promote") or True, "node 4 is a voter")
 
 
-def active_formats(cluster: Cluster) -> set[float]:
-    return {metrics(node, "llm_config_format_active")[0] for node in cluster.nodes}
-
-
-def wait_for_applications(applications: list[released.Application], acknowledged: dict[str, int]) -> None:
-    def has_caught_up(application: released.Application) -> bool:
-        values = application.values_for(["user"])["user"]
-        return all(values.get(key, 0) >= count for key, count in acknowledged.items())
-
-    until(lambda: all(map(has_caught_up, applications)), "the released SDKs receive the acknowledged writes")
-
-
-def use_format_7(company: Company, name: str, binary: Path) -> None:
-    """Adds the records that 0.4 introduced to those of `use_features`."""
+def use_environments(company: Company, name: str, binary: Path) -> None:
     for line in (
         f"env add {name}",
         f"set {name} limit 5 --env {name}",
@@ -119,8 +106,8 @@ def use_format_7(company: Company, name: str, binary: Path) -> None:
         company.run(line, binary=binary)
 
 
-def use_format_8(company: Company, name: str, binary: Path) -> None:
-    """Adds the records that 0.5 introduced to those of `use_format_7`."""
+def repeat_writes(company: Company, name: str, binary: Path) -> None:
+    """Stores origins, unchanged puts and creators. Runs after `use_environments`."""
     (company.cluster.directory / "secret.json").write_text(json.dumps({"api-key": f"sk-{name}"}))
     promote = f"promote {name} routine --from {name} --to staging --accept-routine"
     for line in (
@@ -171,11 +158,11 @@ def pause_rollouts(company: Company, name: str, binary: Path) -> None:
     call("PUT", f"clients/{name}/job?env=staging", report)
     until(lambda: all(map(is_stored, started)), "the pauses are stored")
     call("DELETE", f"clients/{name}/job?env=staging")
-    # Once format 9 is active, a prediction is a hold, which becomes an ordinary pause after its client has exited.
+    # A prediction is a hold, which becomes an ordinary pause after its client has exited.
     until(lambda: call("GET", f"rollouts/{name}/predicted?env=staging").get("pause_kind") != "prediction", "the pause")
 
 
-def use_format_9(company: Company, name: str) -> None:
+def guard_rollout(company: Company, name: str, binary: Path) -> None:
     """Stores a rollout's guard, evidence and ignored tokens."""
     for line in (
         f"set {name} guarded 1",
@@ -184,31 +171,21 @@ def use_format_9(company: Company, name: str) -> None:
         f"rollout pause {name} guarded",
         f"rollout resume {name} guarded --ignore-token notebook",
     ):
-        company.run(f"{line} --env staging", binary=cli())
+        company.run(f"{line} --env staging", binary=binary)
 
 
-@pytest.mark.parametrize(("release", "old_format"), FORMATS.items(), ids=[release.commit for release in FORMATS])
-# Every stage repeats each feature of the release, which takes more than the suite's limit on a busy machine.
-@pytest.mark.timeout(1800)
-def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release, old_format: int) -> None:
-    cluster, run, directory = company.cluster, company.run, company.cluster.directory
-    # 0.3 doesn't report its format, so that is only checked after the upgrade.
-    if old_format >= 7:
-        until(lambda: active_formats(cluster) == {old_format}, "the release's format is active")
+def test_upgrade_can_be_undone(company: Company, released_sdks: Path) -> None:
+    cluster = company.cluster
     for line in ("lab key 1", "lab key 1 --env production", "shop model 1"):
-        run(f"set {line}")
-    released.build_applications(directory, release)
-    counts = dict.fromkeys(COUNTERS[:2], 0)
+        company.run(f"set {line}")
+    token = company.run("token create app --service --role editor")
     callers: dict[str, tuple[int, int, int]] = {}
     stages: dict[str, dict[str, Any]] = {}
 
-    def write_stage(name: str, binary: Path) -> None:
-        callers.update(use_features(company, name, binary))
-        if old_format >= 7:
-            use_format_7(company, name, binary)
-        if old_format >= 8:
-            use_format_8(company, name, binary)
-            pause_rollouts(company, name, binary)
+    def write_stage(name: str, writer: Company, binary: Path) -> None:
+        callers.update(use_features(writer, name, binary))
+        for write in (use_environments, repeat_writes, pause_rollouts, guard_rollout):
+            write(writer, name, binary)
         stages[name] = read_features(company, cluster.leader(), name)
 
     def check_stages(node: Node) -> None:
@@ -216,86 +193,43 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
             for line, output in read_features(company, node, name).items():
                 assert output == expected[line], f"{line} on node {node.number}"
         company.check_access(callers)
-        run(f"audit verify --endpoints {node.address}")
+        company.run(f"audit verify --endpoints {node.address}")
 
-    def switch(nodes: list[Node], binary: Path) -> None:
-        for node in nodes:
-            restart(node, binary)
-            wait_for_writes()
-            wait_for_applications(applications, dict(counts))
-            check_states_match(cluster, node)
-        check_stages(nodes[0])
+    # Both versions apply every kind of record, and must compute the same state.
+    leader = cluster.leader()
+    first, second = (node for node in cluster.nodes if node is not leader)
+    restart(first, CURRENT.server)
+    write_stage("mixed", Company(cluster, [leader, second]), RELEASED.cli)
+    check_states_match(cluster, first)
+    for node in (second, leader):
+        restart(node, CURRENT.server)
+    check_stages(first)
+    write_stage("upgraded", company, CURRENT.cli)
 
-    def checkpoint() -> tuple[Any, ...]:
-        """Returns what a backup must contain if it is taken next."""
-        return dict(counts), dict(callers), dict(stages)
-
-    with released.applications(directory, cluster, run("token create app --role viewer")) as applications:
-        with writers(company, counts) as wait_for_writes:
-            write_stage("released", release.cli)
-            switch(cluster.nodes, server())
-            (new_format,) = metrics(cluster.nodes[0], "llm_config_format_supported")
-            assert new_format > old_format, "the current tree has no newer format to finalize"
-            write_stage("upgraded", cli())
-            write_stage("old-cli", release.cli)
+    with applications(released_sdks, cluster, token) as started:
+        load = Load(company, started)
+        with load.running():
+            load.wait_for_progress()
             join_from_snapshot(company)
-            backups = {directory / "manual.backup": checkpoint()}
-            run("backup create manual.backup", binary=cli())
-            assert active_formats(cluster) == {old_format}
+            backed_up = dict(load.counters)
+            company.run("backup create upgraded.backup", binary=CURRENT.cli)
 
-            # A crash makes the old binary replay a log that the new binary wrote.
-            *others, joined = cluster.nodes
-            others[0].kill()
-            run("cluster finalize --yes", binary=cli(), fails=True)
-            start(others[0], release.server)
-            switch([joined, *reversed(others)], release.server)
-            write_stage("downgraded", release.cli)
-
-            switch(others, server())
-            write_stage("mixed", cli())
-            for leader in (others[0], joined):
-                if cluster.leader() is not leader:
-                    run(f"cluster transfer-leader --to {leader.number}")
-                run(f"cluster finalize --yes --endpoints {others[0].address}", binary=cli(), fails=True)
-                assert "not finalized" in run("status", binary=cli())
-            switch([joined], server())
-            assert active_formats(cluster) == {old_format}
-
-            earlier, contents = set(directory.glob("node-*/backups/*.backup")), checkpoint()
-            for _ in range(2):
-                run("cluster finalize --yes", binary=cli())
-            automatic = set(directory.glob("node-*/backups/*.backup")) - earlier
-            assert automatic, "the leader took no backup before finalizing"
-            backups[min(automatic, key=lambda file: file.stat().st_mtime).rename(directory / "auto.backup")] = contents
-            until(lambda: active_formats(cluster) == {new_format}, "every node uses the new format")
-            assert cluster.call("GET", "cluster")["upgrade"]["active_format"] == new_format
-            write_stage("finalized", cli())
-            use_format_9(company, "finalized")
-            write_stage("final-old-cli", release.cli)
-            wait_for_writes()
-
-        check_counters(company, counts)
-        expected = {"user": counts | {"model": 1}}
-        until(lambda: all(app.values_for(["user"]) == expected for app in applications), "the released SDKs catch up")
-
-    # The old binary rejects the finalized data directory and leaves it usable.
-    assert joined.stop() == 0
-    joined.command[0] = str(release.server)
-    joined.start()
-    assert joined.child
-    assert joined.child.wait(TIMEOUT) == 3
-    start(joined, server())
+            # A crash makes the release replay a log that the new binary wrote.
+            crashed, *others, joined = cluster.nodes
+            crashed.kill()
+            start(crashed, RELEASED.server)
+            for node in (joined, *others):
+                load.wait_for_progress()
+                restart(node, RELEASED.server)
+            load.wait_for_progress()
+    check_states_match(cluster, crashed)
     check_stages(joined)
-    check_states_match(cluster, joined)
 
     cluster.nodes.pop().kill()
-    for backup, contents in backups.items():
-        counts, callers, stages = contents
-        cluster.kill()
-        for node in cluster.nodes:
-            node.command[0] = str(release.server)
-            node.restore(backup)
-        cluster.start()
-        check_stages(cluster.leader())
-        for key, count in counts.items():
-            assert company.get(cluster.leader(), f"configs/shop/{key}")["value"] >= count, f"{key} in {backup.name}"
+    cluster.kill()
+    for node in cluster.nodes:
+        node.restore(cluster.directory / "upgraded.backup")
+    cluster.start()
+    check_stages(cluster.leader())
+    for key, counter in backed_up.items():
+        assert company.get(cluster.leader(), f"configs/shop/{key}")["value"] >= counter.value, key

@@ -5,19 +5,16 @@ import shutil
 from pathlib import Path
 
 import pytest
-from launcher import Cluster, private_file, server, until
-from released import V0_3, V0_4, V0_5, Release
+from launcher import private_file, server, until
+from released import RELEASED, released_cluster
 from rolling import restart, start
 
 
-@pytest.mark.parametrize("release", [V0_3, V0_4, V0_5], ids=lambda release: release.commit)
 @pytest.mark.parametrize("upgraded", ["members", "joiner"])
-def test_empty_node_becomes_a_voter(release: Release, upgraded: str, tmp_path: Path) -> None:
+def test_empty_node_becomes_a_voter(upgraded: str, tmp_path: Path) -> None:
     token = private_file(tmp_path / "join-token", secrets.token_hex(24))
-    cluster = Cluster(tmp_path, f"--join-token-file={token}", auth=True)
+    cluster = released_cluster(tmp_path, f"--join-token-file={token}")
     *members, joiner = cluster.nodes
-    for node in cluster.nodes:
-        node.command[0] = str(release.server)
     with cluster:
         if upgraded == "members":
             for node in members:
@@ -26,7 +23,7 @@ def test_empty_node_becomes_a_voter(release: Release, upgraded: str, tmp_path: P
         shutil.rmtree(joiner.data)
         joiner.command = [option for option in joiner.command if not option.startswith("--initial-cluster")]
         joiner.command.append("--join=" + ",".join(node.url for node in members))
-        start(joiner, server() if upgraded == "joiner" else release.server)
+        start(joiner, server() if upgraded == "joiner" else RELEASED.server)
 
         def voters() -> list[int]:
             return [member["id"] for member in cluster.call("GET", "cluster")["members"] if member["role"] != "learner"]

@@ -1,24 +1,22 @@
 """Restores backups while applications with the released SDKs are running."""
 
-import pytest
-import released
+from pathlib import Path
+
 from company import Company
 from launcher import cli, server, until
+from released import RELEASED, applications
 from rolling import check_states_match, restart
 
 
-@pytest.mark.parametrize("release", [released.V0_3, released.V0_4, released.V0_5], ids=lambda release: release.commit)
-def test_released_sdks_follow_restores(company: Company, release: released.Release) -> None:
+def test_released_sdks_follow_restores(company: Company, released_sdks: Path) -> None:
     cluster, run, directory = company.cluster, company.run, company.cluster.directory
     run("set shop model 1")
     run("set lab api-key --secret --string kept")
     run("backup create released.backup")
-    released.build_applications(directory, release)
-    with released.applications(directory, cluster, cluster.token) as applications:
+    with applications(released_sdks, cluster, cluster.token) as started:
 
         def wait_for(value: int) -> None:
-            expected = {"user": {"model": value}}
-            until(lambda: all(app.values_for(["user"]) == expected for app in applications), f"the model is {value}")
+            until(lambda: all(app.values() == {"model": value} for app in started), f"the model is {value}")
 
         def lose_a_write(backup: str) -> None:
             run("set shop model 2")
@@ -30,19 +28,18 @@ def test_released_sdks_follow_restores(company: Company, release: released.Relea
             cluster.start()
             wait_for(1)
 
-        # The cluster isn't finalized, so the release must compute the same state after the jump.
+        # The release must compute the same state after the revision has jumped.
         lose_a_write("released.backup")
-        restart(cluster.nodes[0], release.server)
+        restart(cluster.nodes[0], RELEASED.server)
         run("set shop model 1")
         check_states_match(cluster, cluster.nodes[1])
         restart(cluster.nodes[0], server())
-        run("cluster finalize --yes", binary=cli())
 
         # Both restores have the same cluster ID.
-        run("backup create finalized.backup", binary=cli())
+        run("backup create upgraded.backup", binary=cli())
         for _ in range(2):
-            lose_a_write("finalized.backup")
+            lose_a_write("upgraded.backup")
 
     run("set lab api-key --secret --string new")
-    run("rollback lab api-key 1")
+    run("rollback lab api-key 1", binary=cli())
     assert "kept" in run("get lab api-key --reveal")
