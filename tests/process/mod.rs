@@ -32,6 +32,7 @@ mod origins;
 mod outbound;
 mod prepare;
 mod proposals;
+mod recorded;
 mod replay;
 mod reserved_keys;
 mod restart_check;

@@ -18,6 +18,7 @@ mod live;
 mod members;
 mod network;
 mod prompts;
+mod recorded_caches;
 mod reports;
 mod runtimes;
 mod support;
