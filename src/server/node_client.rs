@@ -18,8 +18,6 @@ use serde::Deserialize;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum response size. A health report is typically a few hundred bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// The error for a node that responds, but has no cluster.
-pub(crate) const NOT_JOINED: &str = "node has not joined a cluster yet";
 
 /// A request that failed, with the status code if the node responded.
 #[derive(Debug)]
@@ -155,7 +153,7 @@ fn parse_health(url: &str, body: &[u8]) -> Result<ClusterReport, String> {
     }
     let unexpected = || "unexpected response; is this a node's HTTP address?".to_owned();
     let health: Health = serde_json::from_slice(body).map_err(|_| unexpected())?;
-    let id = health.cluster_id.ok_or_else(|| NOT_JOINED.to_owned())?;
+    let id = health.cluster_id.ok_or_else(|| "node has not joined a cluster yet".to_owned())?;
     // Validate the ID because it ends up in logs, comparisons and request headers.
     let plain = id.bytes().all(|byte| byte.is_ascii_graphic());
     if !plain || !(1..=limits::NODE_TEXT_BYTES_MAX).contains(&id.len()) {

@@ -46,7 +46,7 @@ impl Api {
         self.find(path).await?.ok_or_else(|| format!("GET {path}: not found"))
     }
 
-    /// Returns the headless Service, which every chart has, and the Role, which chart 0.4.0 added.
+    /// Returns the headless Service and the Role.
     pub(super) async fn service_and_role(&self) -> Result<[Value; 2], String> {
         let service = self.get(&self.path("api", "services", "-headless")).await?;
         Ok([service, self.get(&self.path("apis/rbac.authorization.k8s.io", "roles", "")).await?])

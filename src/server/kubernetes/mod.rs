@@ -2,23 +2,19 @@
 //! state of the cluster.
 //!
 //! Servers generate the join token and follow the StatefulSet's replica count (`tasks`). The
-//! bootstrap Job checks whether this installation has created a cluster before (`record`,
-//! `evidence`). Resource names are derived from the StatefulSet's name, and must match the chart's
-//! `rbac.yaml`.
+//! bootstrap Job checks whether this installation has created a cluster before (`record`).
+//! Resource names are derived from the StatefulSet's name, and must match the chart's `rbac.yaml`.
 
 mod api;
-mod evidence;
 mod record;
 pub(crate) mod tasks;
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use llm_config_replica::StartError;
 
 use crate::logging::say;
-use crate::node_client::NodeClient;
 use api::Api;
 use record::{Action, Event};
 
@@ -38,19 +34,6 @@ pub struct JobStep {
     /// Generate the join token if its Secret is empty
     #[arg(long)]
     generate_join_token: bool,
-    /// URLs of all servers
-    #[arg(
-        long,
-        env = "LLM_CONFIG_JOIN",
-        hide_env_values = true,
-        value_name = "URL[,URL…]",
-        value_delimiter = ',',
-        required = true
-    )]
-    join: Vec<String>,
-    /// CA bundle (PEM) for verifying the servers
-    #[arg(long, env = "LLM_CONFIG_TLS_CA", hide_env_values = true, value_name = "FILE")]
-    tls_ca: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -62,19 +45,14 @@ enum Step {
 }
 
 impl JobStep {
-    /// Runs the step and returns its output. Fails without writing the record if an earlier cluster
-    /// can be neither confirmed nor ruled out.
+    /// Runs the step and returns its output. Fails if the Kubernetes API stays unavailable.
     pub async fn run(&self) -> Result<String, StartError> {
         let api = Api::in_cluster(&self.statefulset).map_err(StartError::Usage)?;
         match self.step {
-            Step::Prepare => {
-                let client = NodeClient::new(&self.join, self.tls_ca.as_deref())?;
-                match retry(|| self.prepare(&api, &client)).await? {
-                    Action::Bootstrap => Ok("bootstrap\n".to_owned()),
-                    Action::Skip | Action::Adopt => Ok("skip\n".to_owned()),
-                    Action::Fail { reason } => Err(possible_earlier_cluster(&api, &reason)),
-                }
-            }
+            Step::Prepare => match retry(|| self.prepare(&api)).await? {
+                Action::Bootstrap => Ok("bootstrap\n".to_owned()),
+                Action::Skip | Action::Adopt => Ok("skip\n".to_owned()),
+            },
             Step::Record => {
                 let event = Event::Created { restore_from: &self.restore_from };
                 retry(|| record::write(&api, event)).await?;
@@ -83,26 +61,20 @@ impl JobStep {
         }
     }
 
-    async fn prepare(&self, api: &Api, client: &NodeClient) -> Result<Action, String> {
+    async fn prepare(&self, api: &Api) -> Result<Action, String> {
         if self.generate_join_token {
             tasks::ensure_join_token(api).await?;
         }
         let record = record::read(api).await?;
-        let action = match record::decide(record.as_ref(), &self.restore_from) {
-            Some(action) => action,
-            None => {
-                let evidence = evidence::collect(api, client, &self.join).await?;
-                record::decide_from_evidence(record.as_ref(), evidence)
-            }
-        };
+        let action = record::decide(record.as_ref(), &self.restore_from);
         if action == Action::Adopt {
-            record::write(api, Event::Adopted { restore_from: &self.restore_from }).await?;
+            record::write(api, Event::Adopted).await?;
         }
         Ok(action)
     }
 }
 
-/// The Job can start before its Role exists, and before the servers do.
+/// The Job can start before its Role exists.
 async fn retry<T, F>(attempt: impl Fn() -> F) -> Result<T, StartError>
 where
     F: Future<Output = Result<T, String>>,
@@ -116,8 +88,7 @@ where
         };
         if started_at.elapsed() >= RETRY_TIMEOUT {
             return Err(StartError::Runtime(format!(
-                "timed out waiting for {reason}; check that the chart's Role and RoleBinding exist \
-                 and that the server pods are running"
+                "timed out waiting for {reason}; check that the chart's Role and RoleBinding exist"
             )));
         }
         if last_reason.as_ref() != Some(&reason) {
@@ -126,15 +97,4 @@ where
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-}
-
-fn possible_earlier_cluster(api: &Api, reason: &str) -> StartError {
-    let Api { namespace, statefulset, .. } = api;
-    StartError::Runtime(format!(
-        "nothing was created or restored: every server is empty, but this installation might have \
-         had a cluster ({reason}). If the old volumes exist, reattach them. To restore a backup, set \
-         restore.from and run `kubectl create configmap -n {namespace} {statefulset}-cluster`. To \
-         start without data, run `kubectl exec -n {namespace} {statefulset}-0 -- llm-config-manager \
-         bootstrap`. Then delete this Job, and sync or upgrade again"
-    ))
 }

@@ -6,11 +6,10 @@
 use serde_json::{Value, json};
 
 use super::api::{Api, SERVER_SIDE_APPLY};
-use super::evidence::Evidence;
 
 /// The `restore.from` value that the Job last restored, or an empty string if the value is unset.
 const RESTORED_FROM: &str = "restored-from";
-/// The `restore.from` value that was already set when the Job adopted the cluster.
+/// A leftover `restore.from` value that must never be restored. Existing records can have this field.
 const IGNORED_RESTORE: &str = "ignored-restore-from";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -20,34 +19,23 @@ pub(super) enum Action {
     Skip,
     /// Record the existing cluster, without creating or restoring anything.
     Adopt,
-    /// Change nothing, because only an operator can rule out an earlier cluster.
-    Fail {
-        reason: String,
-    },
 }
 
-/// Returns `None` if the record alone doesn't determine the action.
-pub(super) fn decide(record: Option<&Value>, restore_from: &str) -> Option<Action> {
-    let data = &record?["data"];
-    match data[RESTORED_FROM].as_str().or(data[IGNORED_RESTORE].as_str()) {
-        Some(handled) if restore_from == handled => Some(Action::Skip),
+/// If a server has data that the record doesn't show, [`Action::Bootstrap`] is still safe:
+/// `bootstrap` keeps that cluster, and a restore fails.
+pub(super) fn decide(record: Option<&Value>, restore_from: &str) -> Action {
+    let Some(record) = record else {
+        return Action::Bootstrap;
+    };
+    let data = &record["data"];
+    let handled = data[RESTORED_FROM].as_str().or(data[IGNORED_RESTORE].as_str());
+    if handled == Some(restore_from) {
+        Action::Skip
+    } else if restore_from.is_empty() {
         // Recording an empty value makes any later value a new restore.
-        _ if restore_from.is_empty() => Some(Action::Adopt),
-        Some(_) => Some(Action::Bootstrap),
-        // The value is either a new request or left over from an older chart.
-        None => None,
-    }
-}
-
-/// Covers the cases that [`decide`] leaves open.
-pub(super) fn decide_from_evidence(record: Option<&Value>, evidence: Evidence) -> Action {
-    match evidence {
-        // If a server has data, `bootstrap` keeps that cluster, and a restore fails.
-        Evidence::AlwaysRecorded => Action::Bootstrap,
-        Evidence::Cluster => Action::Adopt,
-        // A recorded cluster has lost its volumes, and `restore.from` is set.
-        Evidence::Inconclusive { .. } if record.is_some() => Action::Bootstrap,
-        Evidence::Inconclusive { reason } => Action::Fail { reason },
+        Action::Adopt
+    } else {
+        Action::Bootstrap
     }
 }
 
@@ -62,9 +50,7 @@ pub(super) enum Event<'a> {
     Created {
         restore_from: &'a str,
     },
-    Adopted {
-        restore_from: &'a str,
-    },
+    Adopted,
 }
 
 impl Event<'_> {
@@ -72,8 +58,7 @@ impl Event<'_> {
         match self {
             Self::Running => json!({}),
             Self::Created { restore_from } => json!({RESTORED_FROM: restore_from}),
-            Self::Adopted { restore_from: "" } => json!({RESTORED_FROM: ""}),
-            Self::Adopted { restore_from } => json!({IGNORED_RESTORE: restore_from}),
+            Self::Adopted => json!({RESTORED_FROM: ""}),
         }
     }
 }
@@ -86,7 +71,7 @@ pub(super) async fn write(api: &Api, event: Event<'_>) -> Result<(), String> {
     });
     let manager = match event {
         Event::Running => "llm-config-server",
-        Event::Created { .. } | Event::Adopted { .. } => "llm-config-bootstrap",
+        Event::Created { .. } | Event::Adopted => "llm-config-bootstrap",
     };
     let record = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": event.data(),
         "metadata": {"name": format!("{}-cluster", api.statefulset), "ownerReferences": owners}});
@@ -104,51 +89,39 @@ fn path(api: &Api) -> String {
 mod tests {
     use super::*;
 
-    fn after(event: Event<'_>, restore_from: &str) -> Option<Action> {
+    fn after(event: Event<'_>, restore_from: &str) -> Action {
         decide(Some(&json!({"data": event.data()})), restore_from)
-    }
-
-    fn inconclusive() -> Evidence {
-        Evidence::Inconclusive { reason: "older chart".to_owned() }
     }
 
     #[test]
     fn creates_an_empty_cluster_only_at_first_installation() {
-        assert_eq!(decide_from_evidence(None, Evidence::AlwaysRecorded), Action::Bootstrap);
-        assert_eq!(decide_from_evidence(None, Evidence::Cluster), Action::Adopt);
-        assert_eq!(after(Event::Running, ""), Some(Action::Adopt));
-        assert_eq!(after(Event::Created { restore_from: "" }, ""), Some(Action::Skip));
-    }
-
-    #[test]
-    fn fails_if_an_earlier_cluster_is_possible() {
-        assert_eq!(decide(None, ""), None);
-        assert_eq!(decide(None, "latest"), None);
-        assert!(matches!(decide_from_evidence(None, inconclusive()), Action::Fail { .. }));
+        assert_eq!(decide(None, ""), Action::Bootstrap);
+        assert_eq!(after(Event::Running, ""), Action::Adopt);
+        assert_eq!(after(Event::Adopted, ""), Action::Skip);
+        assert_eq!(after(Event::Created { restore_from: "" }, ""), Action::Skip);
     }
 
     #[test]
     fn restores_each_backup_once() {
-        assert_eq!(after(Event::Running, "a"), None);
-        assert_eq!(decide_from_evidence(Some(&json!({})), inconclusive()), Action::Bootstrap);
+        assert_eq!(decide(None, "a"), Action::Bootstrap);
+        assert_eq!(after(Event::Running, "a"), Action::Bootstrap);
         let restored = Event::Created { restore_from: "a" };
-        assert_eq!(after(restored, "a"), Some(Action::Skip));
-        assert_eq!(after(restored, "b"), Some(Action::Bootstrap));
+        assert_eq!(after(restored, "a"), Action::Skip);
+        assert_eq!(after(restored, "b"), Action::Bootstrap);
     }
 
     #[test]
-    fn leftover_value_is_neither_restored_nor_recorded_as_restored() {
-        let adopted = Event::Adopted { restore_from: "a" };
-        assert_eq!(adopted.data().get(RESTORED_FROM), None);
-        assert_eq!(after(adopted, "a"), Some(Action::Skip));
-        assert_eq!(after(adopted, "b"), Some(Action::Bootstrap));
+    fn ignored_value_is_not_restored() {
+        let ignored = json!({"data": {IGNORED_RESTORE: "a"}});
+        assert_eq!(decide(Some(&ignored), "a"), Action::Skip);
+        assert_eq!(decide(Some(&ignored), "b"), Action::Bootstrap);
         let reset = json!({"data": {IGNORED_RESTORE: "a", RESTORED_FROM: ""}});
-        assert_eq!(decide(Some(&reset), "a"), Some(Action::Bootstrap));
+        assert_eq!(decide(Some(&reset), "a"), Action::Bootstrap);
     }
 
     #[test]
     fn clearing_the_value_allows_another_restore() {
-        assert_eq!(after(Event::Created { restore_from: "latest" }, ""), Some(Action::Adopt));
-        assert_eq!(after(Event::Adopted { restore_from: "" }, "latest"), Some(Action::Bootstrap));
+        assert_eq!(after(Event::Created { restore_from: "latest" }, ""), Action::Adopt);
+        assert_eq!(after(Event::Adopted, "latest"), Action::Bootstrap);
     }
 }
