@@ -31,4 +31,4 @@ for page in "${pages[@]}"; do test_page "$page"; done
 
 # These guides need TLS and authentication, which a development cluster doesn't have.
 LLM_CONFIG_SERVER=$(command -v llm-config-manager) LLM_CONFIG_CLI=$(command -v llm-config) \
-    PYTHONPATH=tests/framework/python:tests/compat pytest --quiet --numprocesses=2 -p no:cacheprovider tests/guides
+    PYTHONPATH=tests/framework/python pytest --quiet --numprocesses=2 -p no:cacheprovider tests/guides
