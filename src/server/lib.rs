@@ -1,8 +1,6 @@
 //! The node process: binds listeners, starts the replica, the service, the APIs and the console, and stops them in order.
 //!
-//! The re-exports preserve the public paths from earlier releases. Only the paths in
-//! `tests/compat/server_paths.rs` are supported. Everything else that they expose is internal, and can
-//! change in any release.
+//! The re-exports preserve the library paths of 0.6. Everything else is internal.
 
 pub mod bootstrap;
 pub mod dev;

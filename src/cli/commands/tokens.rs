@@ -35,7 +35,7 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
             say!("revoked token {id}");
             if token.as_ref().is_some_and(|token| token.name == "bootstrap") {
                 say!(
-                    "warning: by default, jobs in the Helm chart and cluster/compose.yaml use this token for backups; if you run one, give it another token. --off-site-location needs no token"
+                    "warning: by default, the Helm chart's backup job uses this token; if you run that job, give it another token. --off-site-location needs no token"
                 );
             }
             if let Some(subject) = token.and_then(|token| token.subject) {
