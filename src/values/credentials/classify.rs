@@ -69,12 +69,19 @@ pub fn classify(key: &str, text: &str) -> Kind {
     Name::of(key).classify(text)
 }
 
-/// Returns true if an entry counts as a credential only because of a name that could also belong to a
-/// setting, such as `NEO4J_AUTH`.
+/// Returns true if an entry counts as a credential although it could also be a setting or a reference,
+/// as for the name `NEO4J_AUTH` or the password `$ECRET_1`.
 ///
-/// These names don't count in a nested field. An import rejects a nested credential, because it can't
+/// These cases don't count in a nested field. An import rejects a nested credential, because it can't
 /// become a secret, so a wrong guess would fail the import.
 pub(crate) fn is_guessed_credential(key: &str, text: &str) -> bool {
+    // A password can start with `$` too. A variable that has a credential is named like one.
+    if let Some(name) = text.strip_prefix('$')
+        && is_variable(name)
+        && Name::of(name) == Name::Other
+    {
+        return !key.starts_with(PREFIX) && Name::of(key).implies_credential(text);
+    }
     let lowercase = key.to_ascii_lowercase();
     let words: Vec<&str> = lowercase.split(['_', '-', '.', '/']).collect();
     let is_match = match words.as_slice() {
@@ -163,11 +170,7 @@ impl Name {
 
     /// Classifies a string, or the literal of a number, that has this name.
     fn classify(self, text: &str) -> Kind {
-        // A password can start with `$` too. A variable that has a credential is named like one.
-        let is_doubtful = text
-            .strip_prefix('$')
-            .is_some_and(|name| is_variable(name) && Self::of(name) == Self::Other);
-        if has_credential_format(text) || is_doubtful && self.implies_credential(text) {
+        if has_credential_format(text) {
             Kind::Credential
         } else if is_reference(text) {
             Kind::Reference
