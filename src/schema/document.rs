@@ -134,20 +134,19 @@ pub(super) struct Document {
     pub(super) draft: Draft,
     /// The root is first.
     nodes: Vec<Node>,
-    /// The distinct patterns, indexed by [`PatternId`].
-    pub(super) patterns: Vec<Source>,
 }
 
 impl Document {
-    /// Reads a schema, and charges `budget` for everything except its patterns.
-    pub(super) fn read(schema: &Value, budget: &mut Budget) -> Result<Self, String> {
-        let document = parse::Parser::new(schema, budget)?.document()?;
+    /// Reads a schema, and charges `budget` for everything except its patterns. Also returns the distinct
+    /// patterns, indexed by [`PatternId`].
+    pub(super) fn read(schema: &Value, budget: &mut Budget) -> Result<(Self, Vec<Source>), String> {
+        let (document, patterns) = parse::Parser::new(schema, budget)?.document()?;
         let mut lengths = HashMap::new();
         for id in 0..document.nodes.len() {
             document.chain_length(id, 0, &mut lengths)?;
         }
         document.charge_copies(budget)?;
-        Ok(document)
+        Ok((document, patterns))
     }
 
     /// Returns the names under `params`, or `None` if the schema doesn't describe a prompt.
@@ -220,7 +219,7 @@ mod tests {
     use super::*;
 
     fn read(schema: &Value) -> Result<Document, String> {
-        Document::read(schema, &mut Budget::default())
+        Document::read(schema, &mut Budget::default()).map(|(document, _)| document)
     }
 
     #[test]

@@ -109,8 +109,7 @@ impl Contract {
             return Err("must be an object or a boolean".into());
         }
         let mut budget = Budget::default();
-        let mut document = Document::read(&schema, &mut budget)?;
-        let sources = std::mem::take(&mut document.patterns);
+        let (document, sources) = Document::read(&schema, &mut budget)?;
         let patterns = Patterns::compile(&sources, &mut budget)?;
         patterns.prevent_backward_search(sources, &mut schema);
         let validator = build_validator(&schema, &document, &patterns)?;
@@ -238,7 +237,8 @@ fn build_validator(
 /// Returns whether a schema allows non-integer numbers. This doesn't compile the schema.
 pub fn takes_fractions(text: &[u8]) -> bool {
     let Ok(schema) = json::parse(text) else { return false };
-    Document::read(&schema, &mut Budget::default()).is_ok_and(|it| it.takes_fractions())
+    Document::read(&schema, &mut Budget::default())
+        .is_ok_and(|(document, _)| document.takes_fractions())
 }
 
 pub fn too_costly() -> Violation {

@@ -84,7 +84,7 @@ impl<'s> Parser<'s> {
         })
     }
 
-    pub(super) fn document(mut self) -> Result<Document, String> {
+    pub(super) fn document(mut self) -> Result<(Document, Vec<Source>), String> {
         // This comes first, because it also bounds the pointers that the parser builds.
         let fix = "use shorter property names, or move nested subschemas to `$defs`";
         self.budget.charge(Size::of(self.root, self.base_bytes).bytes, fix)?;
@@ -96,7 +96,7 @@ impl<'s> Parser<'s> {
             let node = self.node(&pointer, schema);
             nodes.push(node.map_err(|reason| with_path(&truncate(pointer), &reason))?);
         }
-        Ok(Document { draft: self.draft, nodes, patterns: self.patterns })
+        Ok((Document { draft: self.draft, nodes }, self.patterns))
     }
 
     fn find_anchors(&mut self) {
