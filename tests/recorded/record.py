@@ -57,13 +57,7 @@ class Recording:
             page.write(int(seconds * 1e9).to_bytes(8, sys.byteorder, signed=True))
 
     def run(self, line: str, token: str = "", *, check: bool = True) -> str:
-        env = clean_environment() | {
-            "LLM_CONFIG_FILE": str(self.directory / "no-contexts"),
-            "LLM_CONFIG_TOKEN": token or self.cluster.token,
-            "LLM_CONFIG_ENDPOINTS": f"{self.node.host}:{self.node.ports.grpc}",
-        }
-        command = [str(self.binaries / "llm-config"), *line.split()]
-        result = subprocess.run(command, cwd=self.directory, env=env, capture_output=True, text=True, check=False)
+        result = self.cluster.run_cli(self.binaries / "llm-config", line, [self.node], token)
         assert result.returncode == 0 or not check, f"{line}:\n{result.stdout}{result.stderr}"
         return result.stdout.strip()
 

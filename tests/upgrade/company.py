@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
-from launcher import Cluster, Node, clean_environment, until
+from launcher import Cluster, Node, until
 from released import RELEASED
 
 # The statuses of reading production, reading base and writing base.
@@ -23,15 +23,7 @@ class Company:
     endpoints: list[Node] | None = None
 
     def attempt(self, line: str, token: str = "", binary: Path = RELEASED.cli) -> "subprocess.CompletedProcess[str]":
-        directory = self.cluster.directory
-        nodes = self.endpoints or self.running()
-        env = clean_environment() | {
-            "LLM_CONFIG_FILE": str(directory / "no-contexts"),
-            "LLM_CONFIG_TOKEN": token or self.cluster.token,
-            "LLM_CONFIG_ENDPOINTS": ",".join(f"{node.host}:{node.ports.grpc}" for node in nodes),
-        }
-        command = [str(binary), *line.split()]
-        return subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=False)
+        return self.cluster.run_cli(binary, line, self.endpoints or self.running(), token)
 
     def run(self, line: str, token: str = "", binary: Path = RELEASED.cli) -> str:
         """Runs a CLI command that must succeed, and returns its stdout."""

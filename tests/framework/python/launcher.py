@@ -276,6 +276,16 @@ class Cluster:
     def leader(self) -> Node:
         return until(lambda: next((node for node in self.nodes if node.passes("leader")), None), "a leader")
 
+    def run_cli(self, binary: Path, line: str, nodes: list[Node], token: str = "") -> subprocess.CompletedProcess[str]:
+        """Runs a CLI command against `nodes`, in the cluster's directory. `line` is split at spaces."""
+        env = clean_environment() | {
+            "LLM_CONFIG_FILE": str(self.directory / "no-contexts"),
+            "LLM_CONFIG_TOKEN": token or self.token,
+            "LLM_CONFIG_ENDPOINTS": ",".join(f"{node.host}:{node.ports.grpc}" for node in nodes),
+        }
+        command = [str(binary), *line.split()]
+        return subprocess.run(command, cwd=self.directory, env=env, capture_output=True, text=True, check=False)
+
     def call(self, method: str, path: str, body: object = None, token: str = "") -> Any:
         """Calls `/api/v1/PATH` on the first node and returns the JSON response. Raises `HTTPError`."""
         return json.loads(self.nodes[0].request(method, f"/api/v1/{path}", body, token or self.token) or "null")
