@@ -222,7 +222,20 @@ services:
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:9093:9093"]
     volumes:
       - ./monitoring/alertmanager:/etc/alertmanager:ro
-      - ${ALERT_CHANNELS_DIR:-./cluster/secrets/alertmanager}:/etc/alertmanager-channels:ro
+      # A relative path starts at this file's directory. A new clone doesn't have the default
+      # directory, so Docker creates it.
+      - type: bind
+        source: ${ALERT_CHANNELS_DIR:-./cluster/secrets/alertmanager}
+        target: /etc/alertmanager-channels
+        read_only: true
+        bind: {create_host_path: true}
+      # This mount only makes `up` fail if ALERT_CHANNELS_DIR is set and doesn't exist. With an empty
+      # directory, Alertmanager would start and send no notifications.
+      - type: bind
+        source: ${ALERT_CHANNELS_DIR:-./monitoring/alertmanager}
+        target: /etc/alertmanager-channels-check
+        read_only: true
+        bind: {create_host_path: false}
       - alertmanager:/alertmanager
     logging: *logging
     healthcheck:

@@ -114,6 +114,19 @@ verify_configuration() {
     [[ $(AWS_ACCESS_KEY_ID=personal docker compose config) != *personal* ]] || fail "the shell's credentials reach a container"
 }
 
+# Docker checks the mounts when it creates a container, so any image will do.
+verify_alert_channels_directory() (
+    export ALERTMANAGER_IMAGE=$BASE_IMAGE
+    ALERT_CHANNELS_DIR=./secrets/alertmanager expect_error 'does not exist' docker compose up --detach alertmanager
+    [[ ! -e secrets ]] || fail "Docker created the missing ALERT_CHANNELS_DIR"
+    mkdir alerting
+    ALERT_CHANNELS_DIR=alerting quietly docker compose create alertmanager
+    quietly docker compose rm --force alertmanager
+    quietly docker compose create alertmanager
+    quietly docker compose rm --force alertmanager
+    log "a missing ALERT_CHANNELS_DIR is an error, and the default directory is optional"
+)
+
 verify_first_start() {
     local attached
     bash -c "exec $(cluster/test/block README.md 'docker compose up')" &>"$work/up.log" &
@@ -299,6 +312,7 @@ start_empty_registry
 stub_compiler
 enter_clone
 verify_configuration
+verify_alert_channels_directory
 verify_first_start
 verify_revocation
 verify_lost_secrets
