@@ -4,26 +4,25 @@
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use llm_config_server::fuzzing as server;
 
 type Body = fn(&[u8]);
 
 const TARGETS: [(&str, Body); 15] = [
     ("backup_file", llm_config_archive::fuzzing::backup_file),
-    ("config_file", server::config_file),
+    ("config_file", llm_config_service::fuzzing::config_file),
     ("endpoint", llm_config_client::fuzzing::endpoint),
-    ("forwarded_for", server::forwarded_for),
-    ("grpc_messages", server::grpc_messages),
-    ("http_body", server::http_body),
-    ("http_headers", server::http_headers),
-    ("http_path", server::http_path),
-    ("http_query", server::http_query),
+    ("forwarded_for", llm_config_service::fuzzing::forwarded_for),
+    ("grpc_messages", llm_config_api::fuzzing::grpc_messages),
+    ("http_body", llm_config_api::fuzzing::http_body),
+    ("http_headers", llm_config_api::fuzzing::http_headers),
+    ("http_path", llm_config_api::fuzzing::http_path),
+    ("http_query", llm_config_api::fuzzing::http_query),
     ("import", llm_config_cli::fuzzing::import),
     ("json_value", llm_config_domain::fuzzing::json_value),
-    ("jwt", server::jwt),
+    ("jwt", llm_config_service::fuzzing::jwt),
     ("mcp", llm_config_cli::fuzzing::mcp),
     ("prompt", llm_config_cli::fuzzing::prompt),
-    ("schema", server::schema),
+    ("schema", llm_config_service::fuzzing::schema),
 ];
 
 static BODY: LazyLock<Body> = LazyLock::new(|| {

@@ -208,13 +208,7 @@ pub fn listen(runtime: &Runtime) -> anyhow::Result<Arc<AtomicBool>> {
 }
 
 const PANIC: &str = "panicked at";
-const STATE_MISMATCHES: [&str; 4] = [
-    "state mismatch detected",
-    "has diverged from the majority",
-    // Logged by earlier releases, which the `upgrade` fault runs.
-    "state mismatch, and no majority agrees",
-    "the state of this node is not that of the others",
-];
+const STATE_MISMATCHES: [&str; 2] = ["state mismatch detected", "has diverged from the majority"];
 
 /// Returns node log lines that report a panic or an unexpected state mismatch.
 fn alarms(config: &Config) -> anyhow::Result<Vec<String>> {
@@ -292,8 +286,7 @@ impl Runner<'_> {
         let mut work = {
             let _inside = self.runtime.enter();
             let (config, targets) = (self.config, &self.lab.targets);
-            let has_older_nodes = config.previous_server.is_some();
-            Work::start(&config.workloads, &self.recorder, targets, config.seed, has_older_nodes)
+            Work::start(&config.workloads, &self.recorder, targets, config.seed)
         };
         self.warm_up()?;
         self.observer.sample(&self.lab, OBSERVE_INTERVAL);

@@ -72,7 +72,7 @@ async fn change_policy(
         Policy::RevokeToken { token } => {
             let credential = context.vault.credential(token);
             let credential = credential.ok_or_else(|| Status::internal("unknown token"))?;
-            let request = v1::RevokeTokenRequest { id: credential.id().to_owned() };
+            let request = v1::RevokeTokenRequest { id: credential.id().to_owned(), force: false };
             stub.revoke_token(context.wrap(request)).await?;
         }
         Policy::PutRole { role, allows } => {
@@ -86,10 +86,11 @@ async fn change_policy(
                 grants: vec![grant],
                 ..v1::Role::default()
             };
-            stub.put_role(context.wrap(v1::PutRoleRequest { role: Some(role) })).await?;
+            let request = v1::PutRoleRequest { role: Some(role), force: false };
+            stub.put_role(context.wrap(request)).await?;
         }
         Policy::DeleteRole { role } => {
-            let request = v1::DeleteRoleRequest { name: role.clone() };
+            let request = v1::DeleteRoleRequest { name: role.clone(), force: false };
             stub.delete_role(context.wrap(request)).await?;
         }
     }

@@ -22,8 +22,6 @@ pub struct View {
     pub term: u64,
     pub last_log_index: u64,
     pub applied_index: u64,
-    /// Older releases don't report this.
-    #[serde(default)]
     pub failure_tolerance: usize,
     pub members: Vec<Member>,
 }

@@ -224,7 +224,6 @@ impl Work {
         recorder: &Arc<Recorder>,
         targets: &Targets,
         seed: u64,
-        has_older_nodes: bool,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (recorder, targets) = (recorder.clone(), targets.clone());
@@ -251,10 +250,7 @@ impl Work {
         }
         if workloads.contains(&Workload::Watch) {
             work.watch(workloads, &context, &mut seeds);
-            // Releases before 0.6 can skip a change after the first bookmark of such a watch.
-            if !has_older_nodes {
-                work.watch_new_changes(&context, &mut seeds);
-            }
+            work.watch_new_changes(&context, &mut seeds);
         }
         work
     }

@@ -95,16 +95,16 @@ pub struct RolloutOutcomes {
 
 impl From<RolloutOutcomes> for v1::RolloutOutcomes {
     fn from(body: RolloutOutcomes) -> Self {
-        let mut message = Self::default();
-        message.namespace = body.namespace;
-        message.environment = body.environment;
-        message.key = body.key;
-        message.id = body.id;
-        message.stable_uses = body.stable_uses;
-        message.stable_failures = body.stable_failures;
-        message.candidate_uses = body.candidate_uses;
-        message.candidate_failures = body.candidate_failures;
-        message
+        Self {
+            namespace: body.namespace,
+            environment: body.environment,
+            key: body.key,
+            id: body.id,
+            stable_uses: body.stable_uses,
+            stable_failures: body.stable_failures,
+            candidate_uses: body.candidate_uses,
+            candidate_failures: body.candidate_failures,
+        }
     }
 }
 
@@ -208,7 +208,7 @@ pub struct ClientView {
     /// The ID of the node that received the report.
     pub node: u64,
     pub rejected_rollouts: Vec<RejectedRollout>,
-    /// Whether `rejected_rollouts` may be incomplete. Older clients report only one problem.
+    /// Whether `rejected_rollouts` may be incomplete, because the client reports only one problem.
     pub may_reject_others: bool,
     /// The candidates that a caller without a user couldn't render after the promotion. Omitted if
     /// empty.
@@ -284,13 +284,13 @@ document! {
     /// An application that keeps using a token that no longer gives it access. It still serves the
     /// values that it last received.
     LockedOutClient of LockedOutClient {
-        /// Null for older SDKs, which are listed once per token and address.
+        /// Null for clients that don't identify themselves, which are listed once per token and address.
         id: Option<String> => non_empty,
-        /// Null for older SDKs.
+        /// Null if `id` is null.
         name: Option<String> => non_empty,
-        /// The client's layers. For older SDKs, this repeats the request's filter.
+        /// The client's layers. If `id` is null, this repeats the request's filter.
         namespace: Option<String> => non_empty,
-        /// The client's environment. For older SDKs, this repeats the request's filter.
+        /// The client's environment. If `id` is null, this repeats the request's filter.
         environment: Option<String> => non_empty,
         /// The name of the client's token. Empty if the client uses a layer that you can't read.
         principal: String,
@@ -345,8 +345,8 @@ document! {
         /// Empty if the request has a `state`. A client's last report stays in `items` until it expires.
         locked_out: Vec<LockedOutClient> => all,
         /// `locked_out` covers the requests that the responding nodes rejected within this time, which
-        /// is shorter after a restart. Null if a node is too old to track them, or if the request
-        /// needs a `namespace` to tell whether they concern the caller.
+        /// is shorter after a restart. Null if the request needs a `namespace` to tell whether they
+        /// concern the caller.
         locked_out_window_ms: Option<u64>,
         /// The last reports of clients that exited while they rejected a rollout or failed to render a
         /// prompt. Of the clients that had the same problem, each node lists only the latest. Empty if

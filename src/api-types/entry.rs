@@ -417,7 +417,6 @@ impl From<v1::ResolveResponse> for Resolved {
     fn from(response: v1::ResolveResponse) -> Self {
         let v1::ResolveResponse { namespace, environment, values, revision, overridden } = response;
         let sources = values.iter().map(|item| (item.key.clone(), item.source.clone())).collect();
-        // Older nodes don't report versions.
         let versions = values.iter().filter(|item| item.version > 0);
         let versions = versions.map(|item| (item.key.clone(), item.version)).collect();
         let linked = values.iter().filter(|item| item.rollout_id > 0);

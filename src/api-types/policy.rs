@@ -112,7 +112,6 @@ impl EffectivePolicyView {
             ("Can approve", list(&self.can_approve)),
         ];
         rows.extend(self.enforced.then(|| ("Can bypass", list(&self.can_bypass))));
-        // An empty list is omitted, because it can also mean that the node is too old to report it.
         for (label, names) in [
             ("Can approve inherited", &self.can_approve_inherited),
             ("Can write", &self.can_write),

@@ -21,6 +21,8 @@ const CACHE_LAG_REVISIONS_MAX: u64 = 1_000;
 const DISK_FREE_PERCENT_MIN: u64 = 10;
 /// The timeout for the storage read performed by `/health`.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const MIGRATING: &str = "activating the data format; writes are rejected until a quorum is available \
+                         and every responding member runs 0.6 or later";
 
 pub fn router(service: Service) -> Router {
     Router::new()
@@ -120,38 +122,30 @@ async fn health(State(service): State<Service>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
 }
 
-/// Runs the Raft, storage, cache, disk and master key checks. May block on disk I/O.
-pub fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5] {
+/// Runs every check that `/health` reports. May block on disk I/O.
+pub fn components(service: &Service, status: &Status) -> Vec<(&'static str, Health)> {
+    every_check(service, status).into()
+}
+
+fn every_check(service: &Service, status: &Status) -> [(&'static str, Health); 7] {
     let replica = service.replica();
     let space = replica.stats().space;
-    let raft = match service.joining() {
+    let mut raft = match service.joining() {
         Some(reason) => Health::Unhealthy(reason),
         None => with_progress(raft(status, replica.awaits_cluster()), status, &replica.progress()),
     };
+    if raft == Health::Healthy && replica.is_migrating() {
+        raft = Health::Degraded(MIGRATING.to_owned());
+    }
     [
         ("raft", with_connection_errors(raft, &replica.connection_errors())),
         ("storage", storage(replica, status.role, &space)),
         ("cache", cache(service)),
         ("disk", if replica.is_paused() { paused(&space) } else { disk(&space) }),
         ("secrets", secrets(service)),
+        ("restart", restart(service)),
+        ("clock", clock(replica.stats().clock_ahead_ms)),
     ]
-}
-
-/// Like [`checks`], but also checks whether the node would survive a restart.
-pub fn all_checks(service: &Service, status: &Status) -> [(&'static str, Health); 6] {
-    let [raft, storage, cache, disk, secrets] = checks(service, status);
-    [raft, storage, cache, disk, secrets, ("restart", restart(service))]
-}
-
-/// Runs every check that `/health` reports. It returns a list, so that it can gain checks.
-pub fn components(service: &Service, status: &Status) -> Vec<(&'static str, Health)> {
-    every_check(service, status).into()
-}
-
-fn every_check(service: &Service, status: &Status) -> [(&'static str, Health); 7] {
-    let [raft, storage, cache, disk, secrets, restart] = all_checks(service, status);
-    let clock = ("clock", clock(service.replica().stats().clock_ahead_ms));
-    [raft, storage, cache, disk, secrets, restart, clock]
 }
 
 /// Returns the health levels to export as metrics, along with each component's problem, if any.
@@ -168,11 +162,6 @@ pub fn look(service: &Service) -> (HealthSample, Vec<(&'static str, Option<Strin
         }
     });
     (HealthSample { whole, parts }, problems.into())
-}
-
-/// Returns the name and status message of each component.
-pub fn parts(service: &Service) -> [(&'static str, String); 5] {
-    checks(service, &service.replica().status()).map(|(part, check)| (part, check.message()))
 }
 
 fn report(service: &Service) -> (StatusCode, Body) {
@@ -462,6 +451,8 @@ async fn ready(State(service): State<Service>) -> Response {
         "joining the cluster; see /health for the progress"
     } else if service.replica().awaits_cluster() {
         "waiting to be added to the cluster; run `llm-config cluster add`"
+    } else if service.replica().is_migrating() && service.replica().status().leader_id.is_some() {
+        MIGRATING
     } else {
         "node has no leader, is still catching up, or has not loaded any tokens yet"
     };

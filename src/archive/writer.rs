@@ -40,7 +40,7 @@ impl<W: Write> Writer<W> {
         Self::start(out, manifest, FORMAT)
     }
 
-    /// Like [`Self::new`], but writes [`COMPRESSED_FORMAT`], which 0.3.0 and earlier can't read.
+    /// Like [`Self::new`], but writes [`COMPRESSED_FORMAT`].
     ///
     /// # Errors
     /// See [`Self::new`].

@@ -21,9 +21,8 @@ const STAMP: &str = "%Y%m%dT%H%M%SZ";
 const TIMER_PREFIX: &str = "llm-config-";
 pub(crate) const EXTENSION: &str = ".backup";
 /// Marks the backups of `--keep-days`. They can be minutes apart, so `--keep` must not count them.
-/// Earlier releases assume that a user chose such a name, and never delete the file.
 const FREQUENT_EXTENSION: &str = ".frequent.backup";
-/// Marks the leader's uploads. Earlier releases never delete these files either.
+/// Marks the leader's uploads.
 const LEADER_EXTENSION: &str = ".leader.backup";
 /// How many of the leader's uploads are compared. Uploads only overlap during a leader change.
 const OVERLAPPING_UPLOADS: usize = 4;

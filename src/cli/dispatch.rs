@@ -12,9 +12,7 @@ use crate::commands::{
     preview, promote, revert, roles, rollback, rollouts, run, schema, search, set, status, tokens,
     txn, users, watch,
 };
-use crate::error::{
-    CannotRun, Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations,
-};
+use crate::error::{CannotRun, Usage, WaitFailed, at_path, is_write_denied, violations};
 use crate::mcp;
 use crate::ops::{self, baseline};
 use crate::output::{Output, with_option_names};
@@ -109,12 +107,8 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Token(command) => tokens::run(session, command).await,
         Command::Login { no_browser } => login::login(session, no_browser).await,
         Command::Logout => login::logout(session).await,
-        Command::Binding(command) => bindings::run(session, command)
-            .await
-            .map_err(|error| needs_upgrade(error, "this `binding` command")),
-        Command::User(command) => {
-            users::run(session, command).await.map_err(|error| needs_upgrade(error, "`user`"))
-        }
+        Command::Binding(command) => bindings::run(session, command).await,
+        Command::User(command) => users::run(session, command).await,
         Command::Role(command) => roles::run(session, command).await,
         Command::Ban(command) => bans::run(session, command).await,
         Command::Audit(command) => audit::run(session, command).await,

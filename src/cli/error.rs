@@ -45,18 +45,6 @@ pub(crate) fn rejection(error: &anyhow::Error) -> Option<&Rejection> {
     error.chain().find_map(|cause| cause.downcast_ref::<Error>()?.rejection())
 }
 
-/// Explains the error if the server is too old for `feature`.
-pub(crate) fn needs_upgrade(error: anyhow::Error, feature: &str) -> anyhow::Error {
-    if !is_unimplemented(&error) {
-        return error;
-    }
-    error.context(format!("this server version does not support {feature}; upgrade the cluster"))
-}
-
-pub(crate) fn is_unimplemented(error: &anyhow::Error) -> bool {
-    rejection(error).is_some_and(|rejection| rejection.code == "UNIMPLEMENTED")
-}
-
 pub(crate) fn is_too_large(error: &anyhow::Error) -> bool {
     rejection(error).is_some_and(|rejection| rejection.code == "PAYLOAD_TOO_LARGE")
 }
@@ -67,30 +55,27 @@ pub(crate) fn violations(error: &anyhow::Error) -> &[Violation] {
 
 /// Returns true if the error is a missing `write`, `delete`, `rollback` or `abort` permission.
 pub(crate) fn is_write_denied(error: &anyhow::Error) -> bool {
-    rejection(error).is_some_and(|Rejection { code, details, message, .. }| {
-        code == "PERMISSION_DENIED" && denies_write(details, message)
+    rejection(error).is_some_and(|Rejection { code, details, .. }| {
+        code == "PERMISSION_DENIED" && denies_write(details)
     })
 }
 
-fn denies_write(details: &HashMap<String, String>, message: &str) -> bool {
-    ["write", "delete", "rollback", "abort"].into_iter().any(|action| match details.get("action") {
-        Some(missing) => missing == action,
-        // Older nodes report the action only in the message.
-        None => message.contains(&format!(": {action} in namespace")),
-    })
+fn denies_write(details: &HashMap<String, String>) -> bool {
+    let action = details.get("action").map(String::as_str);
+    matches!(action, Some("write" | "delete" | "rollback" | "abort"))
 }
 
 /// Returns the index of the `success` operation that caused a transaction to be rejected.
 pub(crate) fn rejected_operation(error: &Error) -> Option<usize> {
-    let Rejection { details, message, violations, .. } = error.rejection()?;
-    operation_index(details, message).or_else(|| {
+    let Rejection { details, violations, .. } = error.rejection()?;
+    operation_index(details).or_else(|| {
         violations.first()?.path.strip_prefix("/success/")?.split('/').next()?.parse().ok()
     })
 }
 
-fn operation_index(details: &HashMap<String, String>, message: &str) -> Option<usize> {
-    // Older nodes report the field, like `success[7].value`, only in the message.
-    let field = details.get("field").map_or(message, String::as_str);
+/// Reads the index from a field such as `success[7].value`.
+fn operation_index(details: &HashMap<String, String>) -> Option<usize> {
+    let field = details.get("field")?;
     field.split_once("success[")?.1.split_once(']')?.0.parse().ok()
 }
 
@@ -109,32 +94,23 @@ mod tests {
 
     #[test]
     fn detects_missing_write_permission() {
-        for (action, message, expected) in [
-            (Some("write"), "reworded", true),
-            (Some("delete"), "reworded", true),
-            (Some("rollback"), "reworded", true),
-            (Some("read"), "ada may not: write in namespace shop, environment base", false),
-            (None, "ada is missing a permission: write in namespace shop, environment base", true),
-            (None, "ada is missing a permission: read in namespace shop, environment base", false),
-            // Older servers use this wording.
-            (None, "ada may not: delete in namespace shop, environment base", true),
-            (None, "ada may not: read in namespace shop, environment base", false),
+        for (action, expected) in [
+            (Some("write"), true),
+            (Some("delete"), true),
+            (Some("rollback"), true),
+            (Some("read"), false),
+            (None, false),
         ] {
-            let is_denied = denies_write(&details("action", action), message);
-            assert_eq!(is_denied, expected, "{action:?}, {message}");
+            assert_eq!(denies_write(&details("action", action)), expected, "{action:?}");
         }
     }
 
     #[test]
     fn finds_rejected_operation_index() {
-        for (field, message, expected) in [
-            (Some("success[7].value"), "reworded", Some(7)),
-            (Some("compare[0].key"), "compare[0].key: \"success[3]\" is invalid", None),
-            (None, "success[12].value: is too large", Some(12)),
-            (None, "the quota is exceeded", None),
-        ] {
-            let index = operation_index(&details("field", field), message);
-            assert_eq!(index, expected, "{field:?}, {message}");
+        for (field, expected) in
+            [(Some("success[7].value"), Some(7)), (Some("compare[0].key"), None), (None, None)]
+        {
+            assert_eq!(operation_index(&details("field", field)), expected, "{field:?}");
         }
     }
 }

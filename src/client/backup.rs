@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use tonic::Streaming;
 
-use crate::client::{Client, Effect};
+use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::newer_calls::newer_calls;
 use crate::retry::next_message;
 use crate::services::{backup_copies, off_site_backups};
 use crate::v1;
@@ -20,12 +19,12 @@ pub struct Backup {
 
 impl Client {
     /// Streams a backup of the store from any node. [`v1::Consistency::Unspecified`] defaults to a
-    /// linearizable read.
+    /// linearizable read. If you set [`v1::CreateBackupRequest::will_confirm`], call
+    /// [`Self::confirm_backup`] after verifying the stored copy.
     ///
     /// # Errors
     /// Returns [`Error::Rejected`], or [`Error::NotSent`] if no node responded in time.
-    pub async fn backup(&self, consistency: v1::Consistency) -> Result<Backup, Error> {
-        let request = v1::CreateBackupRequest { consistency: consistency.into() };
+    pub async fn backup(&self, request: v1::CreateBackupRequest) -> Result<Backup, Error> {
         let attempt = |channel, request| async move {
             BackupServiceClient::new(channel).create(request).await
         };
@@ -33,38 +32,29 @@ impl Client {
         Ok(Backup { stream: response.into_inner(), ended: false })
     }
 
-    /// Like [`Self::backup`], but compresses the backup if the cluster supports it. Call
-    /// [`Self::confirm_backup`] after verifying the stored copy.
-    ///
-    /// # Errors
-    /// See [`Self::backup`].
-    pub async fn compressed_backup(&self, consistency: v1::Consistency) -> Result<Backup, Error> {
-        let request = v1::CreateBackupRequest { consistency: consistency.into() };
-        let attempt =
-            |link, request| async move { backup_copies(link).stream_backup(request).await };
-        match self.call(&Effect::Stream, request, attempt).await {
-            Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => {
-                self.backup(consistency).await
-            }
-            response => Ok(Backup { stream: response?.into_inner(), ended: false }),
-        }
-    }
-
-    newer_calls! {
-        backup_copies, "backup confirmation";
+    calls! {
+        call(Effect::Read) backup_copies, revision;
         /// Returns the state to confirm later. Call this before starting a linearizable backup.
-        call(Effect::Read) get_backup_state(GetBackupStateRequest) -> BackupState;
-        /// Records that a backup was verified at its destination.
-        call(Effect::Change) confirm_backup(ConfirmBackupRequest) -> ConfirmBackupResponse;
+        get_backup_state(GetBackupStateRequest) -> BackupState;
     }
 
-    newer_calls! {
-        off_site_backups, "off-site uploads";
+    calls! {
+        call(Effect::Change) backup_copies, revision;
+        /// Records that a backup was verified at its destination.
+        confirm_backup(ConfirmBackupRequest) -> ConfirmBackupResponse;
+    }
+
+    calls! {
+        call(Effect::Read) off_site_backups, revision;
         /// Returns the state of the leader's uploads.
-        call(Effect::Read) get_off_site_backups(GetOffSiteBackupsRequest) -> OffSiteBackups;
+        get_off_site_backups(GetOffSiteBackupsRequest) -> OffSiteBackups;
+    }
+
+    calls! {
+        call(Effect::LeaderRead) off_site_backups, revision;
         /// Uploads and verifies a backup now. Until the response has a backup, repeat the call with the
         /// response's `upload_id`.
-        call(Effect::LeaderRead) upload_backup(UploadBackupRequest) -> UploadBackupResponse;
+        upload_backup(UploadBackupRequest) -> UploadBackupResponse;
     }
 
     /// Lists the backups in the responding node's data directory, newest first.

@@ -2,11 +2,10 @@
 
 use std::future::IntoFuture;
 
-use crate::client::{Client, Effect};
+use crate::client::{Client, Effect, calls};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::namespace::Namespace;
-use crate::newer_calls::newer_calls;
 use crate::pages::Pages;
 use crate::reads::CallFuture;
 use crate::services::changes;
@@ -14,26 +13,26 @@ use crate::v1::txn_op::Op;
 use crate::v1::{self, Change};
 
 impl Client {
-    newer_calls! {
-        changes, "proposals";
+    calls! {
+        write() changes, revision;
         /// Creates a proposal, which stays pending until it is approved or rejected.
-        write() propose(ProposeRequest) -> Change;
+        propose(ProposeRequest) -> Change;
         /// Approves or rejects a proposal. The proposal is applied once it has enough approvals.
-        write() decide(DecideRequest) -> Change;
-        /// Fetches a proposal. Closed proposals remain available for a limited time.
-        read(Effect::Read) get_change(GetChangeRequest) -> Change;
-        /// Fetches a page of pending proposals, sorted by namespace and ID. An empty namespace
-        /// matches all namespaces.
-        read(Effect::Read) list_changes(ListChangesRequest) -> ListChangesResponse;
-        /// Resolves a namespace as if a proposal had been applied.
-        read(Effect::Read) preview(PreviewRequest) -> ResolveResponse;
+        decide(DecideRequest) -> Change;
     }
 
-    newer_calls! {
-        changes, "listing inherited proposals";
+    calls! {
+        read(Effect::Read) changes, revision;
+        /// Fetches a proposal. Closed proposals remain available for a limited time.
+        get_change(GetChangeRequest) -> Change;
+        /// Fetches a page of pending proposals, sorted by namespace and ID. An empty namespace
+        /// matches all namespaces.
+        list_changes(ListChangesRequest) -> ListChangesResponse;
+        /// Resolves a namespace as if a proposal had been applied.
+        preview(PreviewRequest) -> ResolveResponse;
         /// Like [`Client::list_changes`], but includes the proposals in the environments that the
         /// requested environment inherits from.
-        read(Effect::Read) list_changes_with_inherited(ListChangesRequest) -> ListChangesResponse;
+        list_changes_with_inherited(ListChangesRequest) -> ListChangesResponse;
     }
 }
 

@@ -14,11 +14,11 @@ use crate::discovery::Discovery;
 use crate::error::{Error, Rejection};
 use crate::headers;
 use crate::link::Link;
-use crate::newer_calls::newer_calls;
 use crate::nodes::{Nodes, Picked};
 use crate::options::Options;
 use crate::retry::{Failure, backoff, classify};
 use crate::services::search;
+use crate::strict;
 use crate::token::{Bearer, Credential, Retry};
 use crate::v1::cluster_service_client::ClusterServiceClient;
 use crate::v1::config_service_client::ConfigServiceClient;
@@ -36,7 +36,7 @@ const WRITE_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// How often to poll for a new token.
 const TOKEN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Response header with the cluster ID. Sent by servers newer than 0.2.
+/// Response header with the cluster ID.
 const CLUSTER: &str = "x-config-cluster";
 
 /// A handle to a cluster.
@@ -101,12 +101,12 @@ pub(crate) struct Upstream {
 }
 
 /// A request with read options.
-pub(crate) trait Read: Clone {
+pub(crate) trait Read: Clone + 'static {
     fn options(&mut self) -> &mut Option<ReadOptions>;
 }
 
 /// A request with an idempotency key.
-pub(crate) trait Write: Clone {
+pub(crate) trait Write: Clone + 'static {
     fn key(&mut self) -> &mut String;
 }
 
@@ -137,41 +137,23 @@ fields! {
     ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest SetPolicyRequest DeletePolicyRequest
     ApplyPlanRequest
 }
-impl Read for v1::GetPlanWithOptionsRequest {
-    fn options(&mut self) -> &mut Option<ReadOptions> {
-        &mut self.request.get_or_insert_default().read
-    }
-}
-impl Write for v1::ApplyPlanWithOptionsRequest {
-    fn key(&mut self) -> &mut String {
-        self.request.get_or_insert_default().key()
-    }
-}
-impl Write for v1::StartRolloutWithDetailsRequest {
-    fn key(&mut self) -> &mut String {
-        self.rollout.get_or_insert_default().key()
-    }
-}
-impl Write for v1::StartRolloutWithOptionsRequest {
-    fn key(&mut self) -> &mut String {
-        self.request.get_or_insert_default().key()
-    }
-}
-impl Write for v1::ResumeRolloutWithOptionsRequest {
-    fn key(&mut self) -> &mut String {
-        self.request.get_or_insert_default().key()
-    }
-}
 
-/// Generates methods that return the raw response message.
+/// Generates methods that return the raw response message. With `revision`, the session also advances
+/// to the message's revision.
 macro_rules! calls {
     ($call:ident $effect:tt $service:ident;
      $($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {$(
         $crate::client::calls! {
-            @ $call $effect $service $(#[$doc])* $name($request) -> $response
+            @ [] $call $effect $service $(#[$doc])* $name($request) -> $response
         }
     )*};
-    (@ $call:ident($($effect:expr)?) $service:ident
+    ($call:ident $effect:tt $service:ident, revision;
+     $($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {$(
+        $crate::client::calls! {
+            @ [revision] $call $effect $service $(#[$doc])* $name($request) -> $response
+        }
+    )*};
+    (@ [$($revision:ident)?] $call:ident($($effect:expr)?) $service:ident
      $(#[$doc:meta])* $name:ident($request:ident) -> $response:ident) => {
         $(#[$doc])*
         ///
@@ -180,7 +162,9 @@ macro_rules! calls {
         /// [`Error::OutcomeUnknown`].
         pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, Error> {
             let attempt = |channel, request| async move { $service(channel).$name(request).await };
-            Ok(self.$call($(&$effect,)? request, attempt).await?.into_inner())
+            let response = self.$call($(&$effect,)? request, attempt).await?.into_inner();
+            $(self.seen(response.$revision);)?
+            Ok(response)
         }
     };
 }
@@ -258,13 +242,6 @@ impl Client {
         self.with_flag("x-config-overridden")
     }
 
-    /// Returns a clone of this client that forces writes that would otherwise be rejected with
-    /// `ACCESS_AT_RISK`.
-    #[must_use]
-    pub fn force(&self) -> Self {
-        self.with_flag("x-config-force")
-    }
-
     /// Returns a clone of this client whose writes bypass approval policies. This requires the
     /// `bypass` permission, and the reason is recorded in the audit log.
     #[must_use]
@@ -282,7 +259,7 @@ impl Client {
     }
 
     /// Returns a clone of this client that sends all calls to one node, until that node fails or
-    /// doesn't implement a call. During an upgrade, the node that computed a plan must also apply it,
+    /// is too old for a call. During an upgrade, the node that computed a plan must also apply it,
     /// because the leader's release may compute another plan, or none.
     #[doc(hidden)] // for the CLI
     #[must_use]
@@ -340,11 +317,11 @@ impl Client {
         self.seen_entry(response.into_inner().entry)
     }
 
-    newer_calls! {
-        search, "search";
+    calls! {
+        read(Effect::Read) search, revision;
         /// Searches the entries that the caller can read. Continue until `next_cursor` is empty,
         /// even after an empty page.
-        read(Effect::Read) search(SearchRequest) -> ListResponse;
+        search(SearchRequest) -> ListResponse;
     }
 
     calls! {
@@ -420,8 +397,7 @@ impl Client {
 
     calls! {
         call(Effect::LeaderRead) config;
-        /// Validates a transaction without applying it. `results` is always empty. Nodes that don't
-        /// support dry runs reject the call with `UNIMPLEMENTED`.
+        /// Validates a transaction without applying it. `results` is always empty.
         dry_run(TxnRequest) -> TxnResponse;
     }
 
@@ -525,7 +501,7 @@ impl Client {
         attempt: F,
     ) -> Result<Response<Resp>, Error>
     where
-        Req: Clone,
+        Req: Clone + 'static,
         F: Fn(Link, Request<Req>) -> Fut,
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
@@ -539,6 +515,7 @@ impl Client {
         attempt: F,
     ) -> Result<Response<Resp>, Error>
     where
+        Req: 'static,
         F: Fn(Link, Request<Req>) -> Fut,
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
@@ -597,7 +574,9 @@ impl Client {
                     avoided.clear();
                     gives_up = false;
                 }
-                if self.can_skip_old_node(&failure) && self.nodes().pick_other(&avoided).is_some() {
+                if strict::is_outdated_node(&failure) && self.nodes().pick_other(&avoided).is_some()
+                {
+                    node_error = Some(reason);
                     continue;
                 }
                 if let Failure::Rejected(rejection) = failure {
@@ -638,12 +617,6 @@ impl Client {
         attempts.instrument(span).await
     }
 
-    /// Returns whether a node doesn't implement a call, and this client should look for one that does.
-    fn can_skip_old_node(&self, failure: &Failure) -> bool {
-        self.sticky_node.is_some()
-            && matches!(failure, Failure::Rejected(rejection) if rejection.code == "UNIMPLEMENTED")
-    }
-
     /// Makes a single attempt against a single node. `avoided` collects the nodes that are overloaded
     /// or too old for the call.
     async fn attempt<Req, Resp, F, Fut>(
@@ -656,6 +629,7 @@ impl Client {
         avoided: &mut Vec<Arc<str>>,
     ) -> Result<Response<Resp>, Failure>
     where
+        Req: 'static,
         F: Fn(Link, Request<Req>) -> Fut,
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
@@ -672,6 +646,7 @@ impl Client {
         // deadline.
         let idle_timeout =
             deadline.saturating_duration_since(now).min(self.shared.options.attempt_timeout);
+        let is_strict = strict::is_needed(&request);
         let mut request = self.request(request, credential);
         if !matches!(effect, Effect::Stream) {
             request.set_timeout(idle_timeout);
@@ -681,7 +656,7 @@ impl Client {
             request.metadata_mut().insert_bin("x-config-bypass-bin", reason);
         }
         tracing::trace!(node = %node.address, "sending request");
-        let link = Link::new(node.channel);
+        let link = Link::new(node.channel).strict(is_strict);
         let result = tokio::select! {
             result = attempt(link.clone(), request) => Some(result),
             () = link.idle(idle_timeout, deadline.into()) => None,
@@ -706,6 +681,9 @@ impl Client {
             }
             Some(Err(status)) => {
                 let mut failure = classify(&status, &node.address);
+                if is_strict {
+                    failure = strict::explain(failure, &node.address);
+                }
                 // Once the client has seen a revision, the endpoints are known to speak gRPC.
                 if self.revision() == 0 {
                     let diagnosis =
@@ -754,7 +732,7 @@ impl Client {
         if !matches!(failure, Failure::Rejected(_)) {
             self.stick_to(None);
         }
-        if failure.is_node_overload() || self.can_skip_old_node(&failure) {
+        if failure.is_node_overload() || strict::is_outdated_node(&failure) {
             avoided.push(Arc::clone(&node.address));
         }
         Err(failure.at(&node.address))

@@ -3,21 +3,24 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::client::{Client, Effect};
+use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::newer_calls::newer_calls;
 use crate::services::environments;
 use crate::v1;
 
 impl Client {
-    newer_calls! {
-        environments, "custom environments";
+    calls! {
+        call(Effect::Read) environments, revision;
         /// Lists the built-in and custom environments.
-        call(Effect::Read) list_environments(ListEnvironmentsRequest) -> EnvironmentList;
+        list_environments(ListEnvironmentsRequest) -> EnvironmentList;
+    }
+
+    calls! {
+        call(Effect::Change) environments, revision;
         /// Adds an environment that inherits from `base`. Adding it again has no effect.
-        call(Effect::Change) add_environment(AddEnvironmentRequest) -> EnvironmentList;
+        add_environment(AddEnvironmentRequest) -> EnvironmentList;
         /// Removes a custom environment that nothing uses.
-        call(Effect::Change) remove_environment(RemoveEnvironmentRequest) -> EnvironmentList;
+        remove_environment(RemoveEnvironmentRequest) -> EnvironmentList;
     }
 }
 

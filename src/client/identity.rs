@@ -1,4 +1,4 @@
-//! Role bindings, users and logins. Nodes that predate these calls reject them with `UNIMPLEMENTED`.
+//! Role bindings, users and logins.
 
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
@@ -10,8 +10,6 @@ impl Client {
         call(Effect::Change) identity;
         /// Grants roles to a user, a group or a workload.
         create_binding(CreateBindingRequest) -> CreateBindingResponse;
-        /// Creates a workload binding that also requires claims.
-        create_workload_binding(CreateWorkloadBindingRequest) -> CreateBindingResponse;
         /// Creates or replaces a role binding without interrupting access.
         put_binding(PutBindingRequest) -> PutBindingResponse;
         /// Deletes a role binding.
@@ -22,8 +20,6 @@ impl Client {
         unblock_user(UnblockUserRequest) -> UnblockUserResponse;
         /// Forgets a user, and revokes their personal tokens.
         delete_user(DeleteUserRequest) -> User;
-        /// Creates a token that doesn't depend on its creator and never counts as a person.
-        create_service_token(CreateTokenRequest) -> CreateTokenResponse;
         /// Sets how long personal tokens work after their owner's last sign-in.
         set_token_suspension(SetTokenSuspensionRequest) -> TokenSuspension;
         /// Revokes this client's token if it came from `llm-config login`.

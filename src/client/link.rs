@@ -11,11 +11,14 @@ use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, StdError, http};
 use tonic::transport::{Channel, Error};
 
+use crate::strict;
+
 /// A channel that signals activity whenever it receives any part of a response.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
     channel: Channel,
     activity: Arc<Notify>,
+    is_strict: bool,
 }
 
 /// The connection was closed before the request was sent.
@@ -25,7 +28,12 @@ pub(crate) struct Closed(#[source] Error);
 
 impl Link {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self { channel, activity: Arc::default() }
+        Self { channel, activity: Arc::default(), is_strict: false }
+    }
+
+    /// Selects whether requests go to the strict path of their method. See [`strict`].
+    pub(crate) fn strict(self, is_strict: bool) -> Self {
+        Self { is_strict, ..self }
     }
 
     /// Waits until the link has been idle for `idle_timeout`, or until `end`, whichever comes first.
@@ -46,9 +54,12 @@ impl Service<http::Request<Body>> for Link {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let Self { mut channel, activity } = self.clone();
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let Self { mut channel, activity, is_strict } = self.clone();
         Box::pin(async move {
+            if is_strict {
+                *request.uri_mut() = strict::uri(request.uri())?;
+            }
             std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(Closed)?;
             let response = channel.call(request).await?;
             activity.notify_one();

@@ -2,7 +2,6 @@
 
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::newer_calls::newer_calls;
 use crate::services::{cluster, debug, membership, upgrades};
 use crate::v1;
 
@@ -55,26 +54,30 @@ impl Client {
         clear_cache(ClearCacheRequest) -> ClearCacheResponse;
     }
 
-    newer_calls! {
-        membership, "target sizes and read replicas";
+    calls! {
+        call(Effect::Change) membership, revision;
         /// Sets the intended number of voters, or marks a learner as a read replica.
-        call(Effect::Change) update_membership(UpdateMembershipRequest) -> StatusResponse;
+        update_membership(UpdateMembershipRequest) -> StatusResponse;
     }
 
-    newer_calls! {
-        debug, "diagnostics";
+    calls! {
+        call(Effect::Read) debug, revision;
         /// Returns the options, metrics and recent log of the responding node.
-        call(Effect::Read) get_diagnostics(GetDiagnosticsRequest) -> Diagnostics;
+        get_diagnostics(GetDiagnosticsRequest) -> Diagnostics;
         /// Turns on debug logging on the responding node for a limited time.
-        call(Effect::Read) set_debug_logging(SetDebugLoggingRequest) -> SetDebugLoggingResponse;
+        set_debug_logging(SetDebugLoggingRequest) -> SetDebugLoggingResponse;
     }
 
-    newer_calls! {
-        upgrades, "upgrade finalization";
+    calls! {
+        call(Effect::Read) upgrades, revision;
         /// Returns the state of an upgrade.
-        call(Effect::Read) get_upgrade(GetUpgradeRequest) -> Upgrade;
+        get_upgrade(GetUpgradeRequest) -> Upgrade;
+    }
+
+    calls! {
+        call(Effect::Change) upgrades, revision;
         /// Saves a backup, then activates the newest format. This cannot be undone. Repeat the call
         /// until the state is `finalized`.
-        call(Effect::Change) finalize_upgrade(FinalizeUpgradeRequest) -> Upgrade;
+        finalize_upgrade(FinalizeUpgradeRequest) -> Upgrade;
     }
 }

@@ -39,8 +39,7 @@ impl Client {
     /// Lists the live configs and file syncs that report to the cluster.
     ///
     /// # Errors
-    /// Returns [`Error::Rejected`] or [`Error::NotSent`]. Nodes that don't support client reports
-    /// reject the call with `UNIMPLEMENTED`.
+    /// Returns [`Error::Rejected`] or [`Error::NotSent`].
     pub async fn list_clients(
         &self,
         request: v1::ListClientsRequest,
@@ -289,7 +288,7 @@ impl Reporter {
     }
 
     /// Numbers a request. A departure uses a new connection, so it can overtake a report. The reports
-    /// before the first departure have the number 0, which every report call can carry.
+    /// before the first departure have the number 0.
     fn next_sequence(&self) -> u64 {
         let mut state = self.state();
         let Some(sequence) = &mut state.sequence else { return 0 };

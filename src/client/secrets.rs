@@ -43,7 +43,7 @@ impl Secrets {
         is_withheld(value) && !self.excludes(&value.key)
     }
 
-    /// Withholds the secrets that aren't listed. Older nodes and cache files can contain them.
+    /// Withholds the secrets that aren't listed. A cache file can contain them.
     pub(crate) fn restrict(&self, values: &mut [Arc<ResolvedValue>]) {
         for value in values.iter_mut().filter(|value| value.secret && self.excludes(&value.key)) {
             Arc::make_mut(value).value = Bytes::from_static(WITHHELD);

@@ -3,7 +3,6 @@
 
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::newer_calls::newer_calls;
 use crate::services::security;
 use crate::v1;
 
@@ -13,9 +12,6 @@ impl Client {
         /// Creates a token. If a response is lost, the retry may leave an unused token behind,
         /// which shows up in [`Client::list_tokens`].
         create_token(CreateTokenRequest) -> CreateTokenResponse;
-        /// Grants roles to an OpenID Connect subject. Nodes that don't support this call reject it
-        /// with `UNIMPLEMENTED`.
-        create_subject_token(CreateSubjectTokenRequest) -> CreateTokenResponse;
         /// Revokes a token.
         revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
         /// Creates or replaces a role.
@@ -48,29 +44,22 @@ impl Client {
         Ok(self.call(&Effect::Change, request, attempt).await?.into_inner())
     }
 
-    newer_calls! {
-        security, "key rotation progress";
+    calls! {
+        call(Effect::LeaderRead) security, revision;
         /// Returns the progress of key rotations.
-        call(Effect::LeaderRead) get_key_status(GetKeyStatusRequest) -> GetKeyStatusResponse;
-    }
-
-    newer_calls! {
-        security, "paged token and role lists";
-        /// Fetches a page of tokens, sorted by name.
-        call(Effect::LeaderRead) list_token_page(NamePageRequest) -> TokenPage;
-        /// Fetches a page of roles, sorted by name.
-        call(Effect::LeaderRead) list_role_page(NamePageRequest) -> RolePage;
+        get_key_status(GetKeyStatusRequest) -> GetKeyStatusResponse;
     }
 
     // Read from the leader to get the latest state.
     calls! {
         call(Effect::LeaderRead) security;
-        /// Lists all tokens. The secret token values are not included.
+        /// Fetches a page of tokens, or all tokens if the request is empty. The secret token values
+        /// are not included.
         list_tokens(ListTokensRequest) -> ListTokensResponse;
         /// Fetches a role. Fails with `NOT_FOUND` if it doesn't exist (see
         /// [`Error::is_not_found`]).
         get_role(GetRoleRequest) -> GetRoleResponse;
-        /// Lists all roles.
+        /// Fetches a page of roles, or all roles if the request is empty.
         list_roles(ListRolesRequest) -> ListRolesResponse;
         /// Lists active bans.
         list_bans(ListBansRequest) -> ListBansResponse;

@@ -16,8 +16,7 @@ use crate::error::{Error, Rejection};
 use crate::link::Link;
 use crate::retry::{Failure, LONG_BACKOFF_MAX, backoff_within, classify};
 use crate::token::Credential;
-use crate::v1::cluster_service_client::ClusterServiceClient;
-use crate::v1::{ListNamespacesRequest, ListRequest, StatusRequest, WatchRequest, WatchResponse};
+use crate::v1::{ListNamespacesRequest, ListRequest, WatchRequest, WatchResponse};
 
 /// A watch that receives no data for this long moves to another node. Nodes send a bookmark every 4.5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -137,16 +136,8 @@ async fn open_watch(
     if is_brief {
         request.metadata_mut().insert("x-config-brief", AsciiMetadataValue::from_static("true"));
     }
-    let mut status = Request::new(StatusRequest {});
-    *status.metadata_mut() = request.metadata().clone();
-    let stream = config(channel.clone()).watch(request).await?;
-    let cluster = match cluster(stream.metadata()) {
-        Some(cluster) => Some(cluster.to_owned()),
-        None => {
-            let status = ClusterServiceClient::new(channel).status(status).await;
-            status.ok().map(|status| status.into_inner().cluster_id)
-        }
-    };
+    let stream = config(channel).watch(request).await?;
+    let cluster = cluster(stream.metadata()).map(str::to_owned);
     Ok(stream.map(|stream| (stream, cluster)))
 }
 

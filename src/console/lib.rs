@@ -75,7 +75,7 @@ fn routes() -> Router<Service> {
         .route("/console/import/{ns}", get(transfer::show).post(transfer::import))
         .route("/console/export/{ns}", get(transfer::export))
         .route("/console/layers", get(layers::show))
-        .route("/console/compare/{ns}", get(environments::show).post(environments::promote_pinned))
+        .route("/console/compare/{ns}", get(environments::show))
         .route("/console/promote/{ns}", get(environments::confirm).post(environments::promote))
         .route("/console/changes", get(changes::all))
         .route("/console/change/{ns}/{id}", get(changes::show).post(changes::decide))

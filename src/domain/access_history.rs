@@ -37,7 +37,7 @@ pub enum Previous {
 
 impl Previous {
     /// Returns what the history must keep when `value` is written to `key`, or when `key` is deleted.
-    pub fn of_write<R: Reader + ?Sized>(
+    fn of_write<R: Reader + ?Sized>(
         before: &R,
         key: &[u8],
         value: Option<&[u8]>,

@@ -37,6 +37,7 @@ use crate::overlay::Overlay;
 use crate::policy;
 use crate::query::{self, QueryError, QueryResult};
 use crate::record::{self, Record as _, Request};
+use crate::replay;
 use crate::requests::{self, Lookup};
 use crate::rotation;
 use crate::schemas;
@@ -252,7 +253,7 @@ fn execute<R: Reader + ?Sized>(
     environments::check(&*overlay, &command.operation)?;
     basis::check(&*overlay, &meta, command)?;
     let (mut meta, outcome, changes) = if meta.supports(Feature::UnchangedPuts)
-        && let Some(outcome) = unchanged::outcome(&*overlay, &meta, &command.operation)?
+        && let Some(outcome) = unchanged::outcome(&*overlay, &command.operation)?
     {
         // The idempotency key is still stored, so that a late retry can't undo a later change.
         (meta, outcome, Vec::new())
@@ -398,12 +399,12 @@ fn execute_operation<R: Reader + ?Sized>(
             let activates =
                 |feature: Feature| feature.is_in(*format) && !writer.meta.supports(feature);
             if activates(Feature::BanIndex) {
-                bans::build_index(writer.store)?;
+                replay::index_bans(writer.store)?;
             }
             if activates(Feature::TokenOwners) {
-                policy::build_index(writer.store)?;
+                replay::index_subject_tokens(writer.store)?;
             }
-            // Only a new cluster skips the earlier formats. Existing tokens must keep working.
+            // Existing personal tokens must keep working, and there are none before the first upgrade.
             if activates(Feature::TokenSuspension) && writer.meta.active_format == 0 {
                 Suspension::default().after(SUSPEND_AFTER_MS_DEFAULT).store(writer.store);
             }

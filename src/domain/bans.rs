@@ -14,6 +14,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::overlay::Overlay;
 use crate::query::QueryResult;
 use crate::record::Record as _;
+use crate::replay;
 use crate::store::{self, Reader, StoreError};
 
 /// The reason of a ban that valid credentials can pass. It is stored, so do not reword it.
@@ -96,7 +97,7 @@ fn evict_expired<R: Reader + ?Sized>(
     let end = keys::ban_expiry(meta.last_time_ms.saturating_add(1), "");
     let mut indexed = Overlay::new(&*store);
     if !meta.supports(Feature::BanIndex) {
-        build_index(&mut indexed)?;
+        replay::index_bans(&mut indexed)?;
     }
     let (range, limit) = ((keys::ban_expiry(0, ""), end), limits::EVICTIONS_PER_COMMAND_MAX);
     for row in store::first(&indexed, range, limit, |key, _| Ok(key.to_vec()))? {
@@ -107,15 +108,7 @@ fn evict_expired<R: Reader + ?Sized>(
     Ok(())
 }
 
-/// Indexes the bans that were stored in earlier formats.
-pub(crate) fn build_index<R: Reader + ?Sized>(
-    store: &mut Overlay<'_, R>,
-) -> Result<(), StoreError> {
-    all(store)?.iter().for_each(|ban| index(store, ban));
-    Ok(())
-}
-
-fn index<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, ban: &Ban) {
+pub(crate) fn index<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, ban: &Ban) {
     store.put(keys::ban_expiry(ban.until_ms, &ban.address), Bytes::new());
 }
 

@@ -65,11 +65,9 @@ impl Basis {
         Self { has_implicit_secret, ..self }
     }
 
-    /// Records the origin of the command's versions, unless the cluster can't store origins yet.
-    pub fn with_origin(mut self, origin: ValueOrigin, meta: &Meta) -> Self {
-        if meta.supports(Feature::ValueOrigins) {
-            self.set_value_origin(origin);
-        }
+    /// Records the origin of the command's versions.
+    pub fn with_origin(mut self, origin: ValueOrigin) -> Self {
+        self.set_value_origin(origin);
         self
     }
 

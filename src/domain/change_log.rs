@@ -9,15 +9,12 @@
 //! is removed together with that write's row. Its own row is older, so the log no longer needs it. The
 //! row says everything that its eviction must do, so neither writing nor evicting it reads a version.
 //! When the row of a deletion is evicted, [`crate::deleted`] takes over the entry.
-//!
-//! Before format 9, a version was removed as soon as it was in neither the history nor the log, and a
-//! deleted entry was purged with its row. Before format 3, the tombstone itself was never purged.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::deleted::{self, Deletions, Moment};
+use crate::deleted::{self, Moment};
 use crate::entry::Entry;
 use crate::feature::Feature;
 use crate::key_ring;
@@ -28,6 +25,7 @@ use crate::names::Address;
 use crate::overlay::Overlay;
 use crate::query;
 use crate::record::{ChangeRecord, Eviction, Head, Record, Version};
+use crate::replay;
 use crate::store::{self, Order, Reader, StoreError};
 
 /// Appends a row for a new version. `version_bytes` is the size of the version record.
@@ -48,37 +46,11 @@ pub(crate) fn append<R: Reader + ?Sized>(
             is_deletion: entry.deleted(),
         });
     } else {
-        trim_history(store, meta, &entry.address, head)?;
+        replay::trim_history(store, meta, &entry.address, head)?;
     }
     store.put(keys::change(entry.revision, sequence), row.to_bytes());
     meta.change_log_entries += 1;
     meta.change_log_bytes += version_bytes as u64;
-    Ok(())
-}
-
-/// Removes the version that dropped out of history when `head` was written, unless the log still
-/// references it. Only used before format 9.
-fn trim_history<R: Reader + ?Sized>(
-    store: &mut Overlay<'_, R>,
-    meta: &Meta,
-    address: &Address,
-    head: &Head,
-) -> Result<(), StoreError> {
-    let dropped = head.numbering().before(head.latest_version, meta.history_limit);
-    // If the log has never been compacted, it references every version.
-    if dropped == 0 || meta.oldest_revision == 1 {
-        return Ok(());
-    }
-    let key = keys::version(address, dropped);
-    if let Some(bytes) = store.get(&key)? {
-        let record = Version::from_bytes(bytes)?;
-        if record.revision < meta.oldest_revision {
-            if let Some(key_version) = record.key_version() {
-                key_ring::unlink(store, address, key_version, dropped);
-            }
-            store.delete(key);
-        }
-    }
     Ok(())
 }
 
@@ -205,11 +177,11 @@ fn release<R: Reader + ?Sized>(
         deleted::keep(store, meta, &address, head, budget)?;
         return Ok(true);
     }
-    if !purge_history(store, meta, &address, head, budget)? {
+    if !replay::purge_history(store, meta, &address, head, budget)? {
         return Ok(false);
     }
     if meta.supports(Feature::Purging) {
-        purge_key(store, &address, version)?;
+        replay::purge_key(store, &address, version)?;
     }
     Ok(true)
 }
@@ -236,7 +208,7 @@ pub(crate) fn last_evicted<R: Reader + ?Sized>(
 ///
 /// A row's own size says little, because compaction keeps the history of entries. This function
 /// therefore runs the eviction of each revision, and discards its writes.
-pub fn compaction_that_frees<R: Reader + ?Sized>(
+pub(crate) fn compaction_that_frees<R: Reader + ?Sized>(
     reader: &R,
     bytes: u64,
 ) -> Result<Option<u64>, StoreError> {
@@ -269,44 +241,6 @@ pub(crate) fn compact_in_scratch<'r, R: Reader + ?Sized>(
     }
     let freed_bytes = scratch.freed_bytes()?;
     Ok((scratch, freed_bytes))
-}
-
-/// Removes up to `budget` versions that precede a tombstone, oldest first, and returns whether all
-/// of them are gone. The log no longer references these versions. The tombstone is kept because it
-/// records who deleted the entry and is needed to replay the delete. Only used before format 9.
-fn purge_history<R: Reader + ?Sized>(
-    store: &mut Overlay<'_, R>,
-    meta: &Meta,
-    address: &Address,
-    head: Head,
-    budget: &mut usize,
-) -> Result<bool, StoreError> {
-    let (mut version, numbering) = (head.oldest_shown(meta.history_limit), head.numbering());
-    while version < head.latest_version && *budget > 0 {
-        remove_version(store, address, version, head.had_secrets)?;
-        version = numbering.version(numbering.position(version) + 1);
-        *budget -= 1;
-    }
-    let is_complete = version == head.latest_version;
-    if head.oldest_version != version {
-        store.put(keys::head(address), Head { oldest_version: version, ..head }.to_bytes());
-    }
-    Ok(is_complete)
-}
-
-/// Removes a deleted entry's tombstone and head. Only the highest purged version in the namespace
-/// and environment is retained.
-fn purge_key<R: Reader + ?Sized>(
-    store: &mut Overlay<'_, R>,
-    address: &Address,
-    version: u64,
-) -> Result<(), StoreError> {
-    store.delete(keys::version(address, version));
-    store.delete(keys::head(address));
-    if version > Deletions::load(store, address)?.purged_version {
-        Deletions::with_purged_version(version).store(store, address);
-    }
-    Ok(())
 }
 
 /// Returns up to `budget` of the oldest rows below `floor`, and the revision of the next row.

@@ -11,13 +11,14 @@ use prost::Message;
 use crate::access::Scope;
 use crate::command::{Operation, TxnOp};
 use crate::deleted::WithDeleted;
+use crate::feature::Feature;
 use crate::identity::{self, IdentityOperation};
 use crate::outcome::{Outcome, Rejection};
 use crate::query::{self, QueryResult};
 use crate::record::{NamespaceCount, Record, corrupt};
 use crate::{
-    Environment, Feature, InvalidArgument, Meta, Namespace, Order, Overlay, Reader, StoreError,
-    approvals, keys, limits, policy,
+    Environment, InvalidArgument, Meta, Namespace, Order, Overlay, Reader, StoreError, approvals,
+    keys, limits, policy,
 };
 
 /// A number for each environment, such as its entry count.

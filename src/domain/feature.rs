@@ -1,21 +1,23 @@
 //! The table of what each command and record format introduced.
 //!
 //! A cluster uses a feature only when its format is active, because an older node would fail to decode
-//! it or would compute a different state. Stored logs are replayed with the rules of their time, so
-//! a released row never changes. Formats 1 and 2 need no activation: format 1 has entries and
+//! it or would compute a different state. Formats 1 and 2 need no activation: format 1 has entries and
 //! membership, and format 2 adds secrets, access control, schemas and the audit log.
+//!
+//! Clients only write at [`BASE_FORMAT`] or above, so other crates can assume every feature up to it.
+//! A stored log is replayed with the rules of its time, so a released row never changes.
 
 use crate::meta::Meta;
 
-/// The newest format that a cluster activates as soon as every member supports it. A newer format
-/// waits until the upgrade is finalized.
-pub const LAST_AUTOMATIC_FORMAT: u8 = 6;
+/// The format that a cluster activates before it accepts a client write. A newer format waits until
+/// the upgrade is finalized.
+pub const BASE_FORMAT: u8 = 9;
 
 macro_rules! features {
     ($($format:literal: $($(#[$doc:meta])* $name:ident),+;)+) => {
         /// A command, record or rule that needs a minimum format.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Feature {
+        pub(crate) enum Feature {
             $($($(#[$doc])* $name,)+)+
         }
 
@@ -24,7 +26,7 @@ macro_rules! features {
             const ALL: &[Self] = &[$($(Self::$name,)+)+];
 
             /// Returns the format that introduced the feature.
-            pub const fn format(self) -> u8 {
+            pub(crate) const fn format(self) -> u8 {
                 match self {
                     $($(Self::$name)|+ => $format,)+
                 }
@@ -44,9 +46,7 @@ features! {
     /// A full idempotency table evicts old keys.
     RequestEviction,
     /// A schema can apply to a key prefix.
-    WildcardSchemas,
-    /// Nodes move their Raft log from RocksDB to segment files.
-    LogSegments;
+    WildcardSchemas;
 
     4:
     /// Proposal steps, and the `propose` and `approve` actions.
@@ -74,9 +74,7 @@ features! {
     /// Bans are indexed by expiration time.
     BanIndex,
     /// The webhook's position is replicated.
-    Notifications,
-    /// Nodes understand tenant patterns in client reports.
-    Tenants;
+    Notifications;
 
     7:
     /// Activating a format requires the `cluster` permission and is audited.
@@ -94,8 +92,6 @@ features! {
     Reviews,
     /// The values of old versions can be erased.
     Erasure,
-    /// A proposal can contain an encrypted secret.
-    ProposedSecrets,
     /// Users have a last sign-in, and the personal tokens of inactive users are suspended.
     TokenSuspension,
     /// Users can be deleted.
@@ -153,14 +149,14 @@ features! {
 
 impl Feature {
     /// Returns whether `format` includes the feature.
-    pub const fn is_in(self, format: u8) -> bool {
+    pub(crate) const fn is_in(self, format: u8) -> bool {
         format >= self.format()
     }
 }
 
 impl Meta {
     /// Returns whether the cluster's active format includes a feature.
-    pub fn supports(&self, feature: Feature) -> bool {
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
         feature.is_in(self.active_format)
     }
 }
@@ -176,11 +172,11 @@ mod tests {
             format!("{:?}", Vec::from_iter(features))
         };
         let released = [
-            "[Upgrades, ClockRecovery, Purging, RequestEviction, WildcardSchemas, LogSegments]",
+            "[Upgrades, ClockRecovery, Purging, RequestEviction, WildcardSchemas]",
             "[Proposals, SubjectTokens]",
             "[RolloutLifecycles]",
-            "[ApprovalPolicies, Users, TokenOwners, LargeTables, KeyRotation, AuditIndex, BanIndex, Notifications, Tenants]",
-            "[Finalization, RestoreJumps, TargetSize, BackupCopies, Effects, Reviews, Erasure, ProposedSecrets, \
+            "[ApprovalPolicies, Users, TokenOwners, LargeTables, KeyRotation, AuditIndex, BanIndex, Notifications]",
+            "[Finalization, RestoreJumps, TargetSize, BackupCopies, Effects, Reviews, Erasure, \
              TokenSuspension, UserDeletion, WorkloadClaims, AuditNotifications, CustomEnvironments, RolloutUsers, \
              ChildSchemas]",
             "[Standbys, RestoreEvents, Creators, ValueOrigins, SecretComparisons, BanEscalation, UnchangedPuts, \

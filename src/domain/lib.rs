@@ -52,6 +52,7 @@ pub mod policy;
 pub mod query;
 mod recent;
 mod record;
+mod replay;
 mod requests;
 pub mod restore;
 mod reveal;
@@ -76,7 +77,6 @@ pub use apply::{Batch, apply, should_cache};
 pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, Review, SetPolicy};
 pub use audit::AuditQuery;
 pub use basis::Basis;
-pub use change_log::compaction_that_frees;
 pub use checked::CheckedCommand;
 pub use command::{
     AddNode, AuditRetention, Authorization, Ban, BanOrder, BootstrapCluster, CheckedSchema,
@@ -91,7 +91,7 @@ pub use entry::{Change, ChangeKind, Entry, ValueOrigin};
 pub use environment::LookupOrder;
 pub use environments::PerEnvironment;
 pub use event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};
-pub use feature::{Feature, LAST_AUTOMATIC_FORMAT};
+pub use feature::BASE_FORMAT;
 pub use layers::Layers;
 pub use membership::{IntendedMembership, UpdateMembership};
 pub use meta::{HistoryMeta, Meta};

@@ -107,8 +107,6 @@ pub const PLAN_BYTES_MAX: usize = 64 << 20;
 pub const SCHEMA_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of schemas.
 pub const SCHEMAS_MAX: u64 = 100_000;
-/// The maximum number of schemas until every node supports format 6.
-pub const SCHEMAS_MAX_BEFORE_FORMAT_6: u64 = 10_000;
 /// The maximum number of schemas that a command can reference.
 pub const SCHEMAS_CHECKED_MAX: usize = 2 * TXN_OPS_MAX;
 
@@ -123,8 +121,6 @@ pub const RESEALS_PER_COMMAND_MAX: usize = 64;
 
 /// The maximum number of tokens, including expired tokens that haven't been removed yet.
 pub const TOKENS_MAX: u64 = 100_000;
-/// The maximum number of tokens until format 6 is active.
-pub const TOKENS_MAX_BEFORE_FORMAT_6: u64 = 10_000;
 /// The maximum length of a token ID or token prefix.
 pub const TOKEN_ID_BYTES_MAX: usize = 64;
 /// The maximum length of a token name.
@@ -135,8 +131,6 @@ pub const CREDENTIAL_NAME_BYTES_MAX: usize = 256;
 pub const PRINCIPAL_ROLES_MAX: usize = 64;
 /// The maximum number of custom roles.
 pub const ROLES_MAX: u64 = 100_000;
-/// The maximum number of custom roles until format 6 is active.
-pub const ROLES_MAX_BEFORE_FORMAT_6: u64 = 1_000;
 /// The maximum length of a role name.
 pub const ROLE_NAME_BYTES_MAX: usize = 64;
 /// The maximum number of grants per role.

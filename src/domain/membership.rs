@@ -3,9 +3,10 @@
 
 use prost::Message;
 
+use crate::feature::Feature;
 use crate::limits::TARGET_VOTERS_MAX;
 use crate::record::Record;
-use crate::{Feature, InvalidArgument, Outcome, Overlay, Reader, StoreError, keys};
+use crate::{InvalidArgument, Outcome, Overlay, Reader, StoreError, keys};
 
 /// The membership that operators have declared.
 #[derive(Clone, PartialEq, Eq, Message)]

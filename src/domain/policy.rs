@@ -19,9 +19,9 @@ use crate::limits;
 use crate::meta::Meta;
 use crate::names::Address;
 use crate::outcome::{Outcome, Rejection};
-use crate::overlay::Overlay;
 use crate::query::QueryResult;
 use crate::record::Record as _;
+use crate::replay;
 use crate::store::{self, Reader, StoreError};
 use crate::wire;
 use crate::writer::Writer;
@@ -128,10 +128,14 @@ pub(crate) fn create_token<R: Reader + ?Sized>(
     if self::token(&*writer.store, &token.id)?.is_some() {
         return Err(Rejection::TokenExists { id: token.id.clone() }.into());
     }
-    let is_upgraded = writer.meta.supports(Feature::TokenOwners);
-    let limit = tokens_max(&writer.meta);
-    if !is_upgraded && writer.meta.tokens >= limit {
-        evict_expired(writer.store, &mut writer.meta)?;
+    let limit = if writer.meta.supports(Feature::LargeTables) {
+        limits::TOKENS_MAX
+    } else {
+        replay::TOKEN_LIMIT
+    };
+    let has_owners = writer.meta.supports(Feature::TokenOwners);
+    if !has_owners && writer.meta.tokens >= limit {
+        replay::evict_expired_tokens(writer.store, &mut writer.meta)?;
     }
     Rejection::check_capacity("number of tokens", writer.meta.tokens, limit)?;
     let new_token = Token {
@@ -140,44 +144,12 @@ pub(crate) fn create_token<R: Reader + ?Sized>(
         ..token.clone()
     };
     store_token(writer.store, &new_token);
-    if is_upgraded {
+    if has_owners {
         index_subject_token(writer.store, &new_token);
     }
     writer.meta.tokens += 1;
     writer.meta.policy_revision += 1;
     Ok(Outcome::Done)
-}
-
-/// Returns the maximum number of tokens in the active format.
-pub fn tokens_max(meta: &Meta) -> u64 {
-    match meta.supports(Feature::LargeTables) {
-        false => limits::TOKENS_MAX_BEFORE_FORMAT_6,
-        true => limits::TOKENS_MAX,
-    }
-}
-
-/// Indexes the subject tokens that were stored in earlier formats.
-pub(crate) fn build_index<R: Reader + ?Sized>(
-    store: &mut Overlay<'_, R>,
-) -> Result<(), StoreError> {
-    tokens(store)?.iter().for_each(|token| index_subject_token(store, token));
-    Ok(())
-}
-
-/// Evicts expired tokens to make room, as formats before 6 require. This includes the tokens that
-/// block users, so the server prevents the table from filling up while any of those exist.
-fn evict_expired<R: Reader + ?Sized>(
-    store: &mut Overlay<'_, R>,
-    meta: &mut Meta,
-) -> Result<(), StoreError> {
-    let now_ms = meta.last_time_ms;
-    let candidates = tokens(store)?.into_iter().filter(|token| token.is_expired(now_ms));
-    let evictions: Vec<Token> = candidates.take(limits::EVICTIONS_PER_COMMAND_MAX).collect();
-    for token in evictions {
-        remove_token(store, &token);
-        meta.tokens = meta.tokens.saturating_sub(1);
-    }
-    Ok(())
 }
 
 pub(crate) fn revoke_token<R: Reader + ?Sized>(
@@ -197,9 +169,10 @@ pub(crate) fn put_role<R: Reader + ?Sized>(
     role: &Role,
 ) -> QueryResult<Outcome> {
     if self::role(&*writer.store, &role.name)?.is_none() {
-        let limit = match writer.meta.supports(Feature::LargeTables) {
-            false => limits::ROLES_MAX_BEFORE_FORMAT_6,
-            true => limits::ROLES_MAX,
+        let limit = if writer.meta.supports(Feature::LargeTables) {
+            limits::ROLES_MAX
+        } else {
+            replay::ROLE_LIMIT
         };
         Rejection::check_capacity("number of roles", writer.meta.roles, limit)?;
         writer.meta.roles += 1;

@@ -82,9 +82,7 @@ fn remove<R: Reader + ?Sized>(
     expiry: Vec<u8>,
 ) -> Result<(), StoreError> {
     let key = keys::requester(keys::expiring_actor(&expiry)?);
-    if meta.supports(Feature::RequestEviction)
-        && let Some(bytes) = store.get(&key)?
-    {
+    if let Some(bytes) = store.get(&key)? {
         let requester = Requester::from_bytes(bytes)?;
         match requester.keys.saturating_sub(1) {
             0 => store.delete(key),

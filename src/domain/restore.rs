@@ -30,7 +30,7 @@ const LATEST_TIME_MS: u64 = 8_000_000_000_000;
 const JUMPS_KEPT: usize = 16;
 
 impl Meta {
-    /// Returns the revision that the latest restore jumped to, or 0. Earlier releases didn't jump.
+    /// Returns the revision that the latest restore jumped to, or 0. A store can predate jumps.
     pub fn jump_revision(&self) -> u64 {
         if self.restored_revision >= LOWEST_JUMP { self.restored_revision } else { 0 }
     }
@@ -80,7 +80,7 @@ impl Meta {
 
 impl Entry {
     /// Returns whether a write that was lost in a restore may have had the same version. That is
-    /// only possible if this version was written before the upgrade was finalized.
+    /// only possible if this version was written before format 7.
     pub fn may_reuse_version(&self) -> bool {
         self.revision > LOWEST_JUMP && self.version < LOWEST_JUMP
     }
@@ -109,13 +109,6 @@ pub fn may_be_lost<R: Reader + ?Sized>(
     Ok(!has_row)
 }
 
-/// Performs the jump for an adopted state whose format doesn't allow a command to do so. Returns the
-/// record to store, which the previous release can read. All members must pass the same time.
-pub fn jump_offline(meta: &mut Meta, time_ms: u64) -> (Bytes, Bytes) {
-    meta.jump(time_ms);
-    (keys::meta().into(), meta.to_record())
-}
-
 /// Returns the value to store for a record in the new cluster. Returns `None` for the old cluster's
 /// node records, which are dropped.
 ///
@@ -131,7 +124,7 @@ pub fn adopt(key: &[u8], value: &[u8], cluster_id: &str) -> Result<Option<Bytes>
             let mut meta = Meta::from_record(Some(value))?;
             meta.cluster_id = Some(cluster_id.to_owned());
             meta.restored_revision = meta.revision;
-            meta.is_restore_pending = meta.supports(Feature::RestoreJumps);
+            meta.is_restore_pending = true;
             Ok(Some(meta.to_record()))
         }
     }
@@ -194,7 +187,11 @@ mod tests {
         let mut new = MemoryStore::default();
         new.apply_writes(writes);
         assert!(query::nodes(&new).unwrap().is_empty());
-        let meta = Meta { cluster_id: Some("new".into()), ..query::meta(&old).unwrap() };
+        let meta = Meta {
+            cluster_id: Some("new".into()),
+            is_restore_pending: true,
+            ..query::meta(&old).unwrap()
+        };
         assert_eq!(query::meta(&new).unwrap(), meta);
     }
 

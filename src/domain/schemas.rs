@@ -18,6 +18,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::overlay::Overlay;
 use crate::query::{Page, QueryResult};
 use crate::record::Record as _;
+use crate::replay;
 use crate::store::{Order, Reader, StoreError};
 use crate::wire;
 
@@ -35,7 +36,7 @@ pub(crate) fn put<R: Reader + ?Sized>(
         let limit = if meta.supports(Feature::LargeTables) {
             limits::SCHEMAS_MAX
         } else {
-            limits::SCHEMAS_MAX_BEFORE_FORMAT_6
+            replay::SCHEMA_LIMIT
         };
         Rejection::check_capacity("number of schemas", meta.schemas, limit)?;
         meta.schemas += 1;

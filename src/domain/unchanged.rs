@@ -6,9 +6,7 @@
 
 use crate::approvals::{self, SetPolicy};
 use crate::command::{Command, Operation, PutSchema};
-use crate::feature::Feature;
 use crate::identity::{self, Binding, IdentityOperation};
-use crate::meta::Meta;
 use crate::outcome::Outcome;
 use crate::query::{self, QueryError, QueryResult};
 use crate::store::{Reader, StoreError};
@@ -29,8 +27,8 @@ pub fn applies_to(operation: &Operation) -> bool {
     )
 }
 
-/// Returns the outcome of a command that would succeed without a change, even if the rule's format
-/// isn't active. Returns `None` for a command that `apply` must execute, replay or reject.
+/// Returns the outcome of a command that would succeed without a change. Returns `None` for a
+/// command that `apply` must execute, replay or reject.
 pub fn check_ahead<R: Reader + ?Sized>(
     reader: &R,
     time_ms: u64,
@@ -39,7 +37,7 @@ pub fn check_ahead<R: Reader + ?Sized>(
     let meta = query::meta(reader)?;
     let authorization = policy::reauthorize(reader, &meta, time_ms, command);
     match authorization.and_then(|()| requests::applied_at(reader, command)) {
-        Ok(None) => Ok(outcome(reader, &meta, &command.operation)?),
+        Ok(None) => Ok(outcome(reader, &command.operation)?),
         Ok(Some(_)) | Err(QueryError::Rejected(_)) => Ok(None),
         Err(error @ QueryError::Store(_)) => Err(error),
     }
@@ -48,11 +46,10 @@ pub fn check_ahead<R: Reader + ?Sized>(
 /// Returns the operation's outcome if it would succeed without a change.
 pub(crate) fn outcome<R: Reader + ?Sized>(
     reader: &R,
-    meta: &Meta,
     operation: &Operation,
 ) -> Result<Option<Outcome>, StoreError> {
     let is_unchanged = match operation {
-        Operation::PutSchema(put) => return schema_outcome(reader, meta, put),
+        Operation::PutSchema(put) => return schema_outcome(reader, put),
         Operation::PutRole(role) => policy::role(reader, &role.name)?.as_ref() == Some(role),
         Operation::SetPolicy(SetPolicy { scope, required: Some(required), .. }) => {
             let stored = approvals::table::get(reader, scope)?;
@@ -79,13 +76,12 @@ fn grant_same_access(a: &Binding, b: &Binding) -> bool {
 
 fn schema_outcome<R: Reader + ?Sized>(
     reader: &R,
-    meta: &Meta,
     put: &PutSchema,
 ) -> Result<Option<Outcome>, StoreError> {
     let Some(stored) = schemas::get(reader, &put.namespace, &put.key)? else { return Ok(None) };
     let is_conflict = put.expected_version.is_some_and(|expected| expected != stored.version);
     // A wildcard from before format 3 covers its prefix only after it is put again.
-    let is_shared = meta.supports(Feature::WildcardSchemas) && schemas::is_shared(&put.key);
+    let is_shared = schemas::is_shared(&put.key);
     if is_conflict || stored.shared != is_shared || stored.schema != put.schema {
         return Ok(None);
     }

@@ -231,10 +231,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     fn next_version(&self, address: &Address, head: Option<&Head>) -> Result<u64, StoreError> {
         let latest = match head {
             Some(head) => head.latest_version,
-            None if self.meta.supports(Feature::Purging) => {
-                Deletions::load(&*self.store, address)?.purged_version
-            }
-            None => 0,
+            None => Deletions::load(&*self.store, address)?.purged_version,
         };
         Ok(self.meta.version_after(latest))
     }

@@ -1,4 +1,4 @@
-//! Extracts the identity and roles from a verified token's claims.
+//! Extracts the identity and groups from a verified token's claims.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -143,8 +143,6 @@ impl Missing {
         }
         read_groups(identity, access_claims, settings);
         self.groups = omits_groups(access_claims, settings);
-        // Only bindings apply, or an upgrade would promote everyone with Keycloak's own `admin` role.
-        identity.roles.clear();
     }
 }
 
@@ -202,15 +200,6 @@ fn read_groups(identity: &mut JwtIdentity, claims: &Map<String, Value>, settings
         }
         _ => Vec::new(),
     };
-    // Only what earlier releases matched to role names is still matched.
-    if settings.is_default() {
-        identity.roles_may_be_one_name = claim.is_string() && !is_scope;
-        identity.roles = match claim {
-            Value::String(text) => distinct(text.split_whitespace()),
-            Value::Array(_) => identity.groups.clone(),
-            _ => Vec::new(),
-        };
-    }
 }
 
 fn distinct<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
@@ -256,8 +245,8 @@ mod tests {
         identity(claims.as_object().unwrap(), &settings, Duration::from_secs(60))
     }
 
-    fn roles_of(claims: Value, name: &str) -> Vec<String> {
-        read(claims, name).unwrap().roles
+    fn groups_of(claims: Value, name: &str) -> Vec<String> {
+        read(claims, name).unwrap().groups
     }
 
     #[test]
@@ -282,12 +271,12 @@ mod tests {
     }
 
     #[test]
-    fn reads_roles_from_configured_claim() {
-        assert_eq!(roles_of(json!({"roles": ["a", "b"]}), "roles"), ["a", "b"]);
-        assert_eq!(roles_of(json!({"scope": "a  b a"}), "scope"), ["a", "b"]);
-        assert_eq!(roles_of(json!({"realm": {"x": {"roles": ["a"]}}}), "realm.x.roles"), ["a"]);
+    fn reads_groups_from_configured_claim() {
+        assert_eq!(groups_of(json!({"roles": ["a", "b"]}), "roles"), ["a", "b"]);
+        assert_eq!(groups_of(json!({"scope": "a  b a"}), "scope"), ["a", "b"]);
+        assert_eq!(groups_of(json!({"realm": {"x": {"roles": ["a"]}}}), "realm.x.roles"), ["a"]);
         assert_eq!(
-            roles_of(json!({"https://a.example/roles": ["a"]}), "https://a.example/roles"),
+            groups_of(json!({"https://a.example/roles": ["a"]}), "https://a.example/roles"),
             ["a"]
         );
         for none in [
@@ -296,18 +285,18 @@ mod tests {
             json!({"realm": {"roles": null}}),
             json!({"roles": "x"}),
         ] {
-            assert!(roles_of(none.clone(), "realm.roles").is_empty(), "{none}");
+            assert!(groups_of(none.clone(), "realm.roles").is_empty(), "{none}");
         }
-        assert!(roles_of(json!({"roles": ["", ""]}), "roles").is_empty());
+        assert!(groups_of(json!({"roles": ["", ""]}), "roles").is_empty());
         let groups: Vec<String> = (0..200).map(|group| format!("group-{group}")).collect();
-        assert_eq!(roles_of(json!({"groups": groups}), "groups"), groups);
+        assert_eq!(groups_of(json!({"groups": groups}), "groups"), groups);
         // Kubernetes and Keycloak use dotted names at any nesting level.
         let claims = json!({
             "kubernetes.io": {"serviceaccount": {"name": "app"}},
             "resource_access": {"app.example.com": {"roles": ["editor"]}},
         });
-        assert_eq!(roles_of(claims.clone(), "kubernetes.io.serviceaccount.name"), ["app"]);
-        assert_eq!(roles_of(claims, "resource_access.app.example.com.roles"), ["editor"]);
+        assert_eq!(groups_of(claims.clone(), "kubernetes.io.serviceaccount.name"), ["app"]);
+        assert_eq!(groups_of(claims, "resource_access.app.example.com.roles"), ["editor"]);
     }
 
     #[test]
@@ -342,7 +331,6 @@ mod tests {
         ] {
             assert_eq!(read(json!({"roles": claim}), "roles").unwrap().groups, groups);
         }
-        assert!(roles_of(json!({"roles": {"admin": {}}}), "roles").is_empty());
     }
 
     #[test]

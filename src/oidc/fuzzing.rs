@@ -49,7 +49,7 @@ fn identity(claims: &Map<String, Value>) {
     assert!((1..=200).contains(&identity.subject.len()));
     assert!(identity.name.is_none_or(|name| (1..=200).contains(&name.len())));
     assert!(!identity.subject.contains(char::is_control));
-    assert!(!identity.groups.contains(&String::new()) && !identity.roles.contains(&String::new()));
+    assert!(!identity.groups.contains(&String::new()));
 }
 
 #[cfg(test)]

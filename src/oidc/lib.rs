@@ -59,12 +59,6 @@ pub struct JwtIdentity {
     pub groups: Vec<String>,
     /// Whether the issuer omitted the groups because there are too many.
     pub groups_overage: bool,
-    /// The claim values that may be matched to role names. Always empty for an extra issuer.
-    pub roles: Vec<String>,
-    /// Whether `roles` was split from a string claim that might be a single group name, such as
-    /// "Helpdesk admin". Some issuers send a string instead of an array when the user has only one
-    /// group.
-    pub roles_may_be_one_name: bool,
     /// The time at which the token stops being accepted (`exp` plus leeway), in milliseconds since
     /// the Unix epoch.
     pub expires_at_ms: u64,
@@ -154,11 +148,6 @@ impl JwtVerifier {
         Some(&self.find_default()?.settings.issuer)
     }
 
-    /// Returns whether `--jwt-role-groups` is on.
-    pub fn has_role_groups(&self) -> bool {
-        self.find_default().is_some_and(|issuer| issuer.settings.has_role_groups)
-    }
-
     /// Returns the short name and the URL of each issuer.
     pub fn issuers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.issuers.iter().map(|issuer| (&*issuer.settings.name, &*issuer.settings.issuer))
@@ -217,11 +206,6 @@ impl JwtVerifier {
         let refreshes = self.issuers.iter().map(|issuer| issuer.keys.run());
         closing.run_until_cancelled(futures::future::join_all(refreshes)).await;
     }
-}
-
-/// Like [`JwtVerifier::has_expired`], but always uses the local clock.
-pub fn has_expired(token: &str) -> bool {
-    Unverified::read(token).is_ok_and(|token| token.has_expired(local_time_s()))
 }
 
 #[expect(clippy::disallowed_methods, reason = "library users have no cluster time")]

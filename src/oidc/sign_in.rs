@@ -115,15 +115,6 @@ impl SignIn {
         }
     }
 
-    /// Like [`Self::authorization_url`], with the default scopes.
-    pub async fn address(
-        &self,
-        attempt: &Attempt<'_>,
-        expired: Option<&str>,
-    ) -> Result<String, String> {
-        self.authorization_url(attempt, Scopes::Default, expired).await
-    }
-
     /// Returns the URL to redirect the browser to. If an `expired` session token is passed, the
     /// issuer is asked to renew it without prompting the user.
     pub async fn authorization_url(
@@ -164,16 +155,6 @@ impl SignIn {
         is_valid
             .then_some(())
             .ok_or_else(|| SignInError::Refused { reason: reason.into(), is_guess: false })
-    }
-
-    /// Like [`Self::complete`], but returns only the ID token.
-    pub async fn redeem(
-        &self,
-        verifier: &JwtVerifier,
-        attempt: &Attempt<'_>,
-        code: &str,
-    ) -> Result<String, SignInError> {
-        Ok(self.complete(verifier, attempt, code).await?.id_token)
     }
 
     /// Exchanges an authorization code for an ID token and verifies that the token belongs to this

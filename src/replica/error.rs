@@ -76,10 +76,11 @@ pub enum ProposeError {
     /// This node has not joined a bootstrapped cluster yet; nothing was proposed.
     #[error("node is not ready yet; the write was not applied")]
     NotReady,
-    /// A cluster member runs an older release that cannot decode this command; nothing was
-    /// proposed.
-    #[error("a cluster member is running an older release; the write was not applied")]
-    OlderMember,
+    /// The cluster has not activated the base format yet; nothing was proposed.
+    #[error(
+        "the cluster is migrating its data, which needs a quorum and no running member older than 0.6; the write was not applied"
+    )]
+    Migrating,
     /// The command needs a format that is only activated by finalization; nothing was proposed.
     #[error("the upgrade is not finalized; the write was not applied")]
     NotFinalized,

@@ -100,8 +100,7 @@ pub(crate) async fn open_storage(
         let cache = Cache::new_lru_cache(tuning.block_cache_bytes);
         let interval = tuning.comparison_interval;
         let mut state = StateMachine::open(Arc::clone(&directory), cache, observer, interval)?;
-        let command_format = state.shared().registry().active_format;
-        let engine = format_1::open_log(&directory, &mut identity_copy, command_format)?;
+        let engine = format_1::open_log(&directory, &mut identity_copy)?;
         let watermark = Watermark::open(&directory.watermark())?;
         // Fsync the parent as well. Otherwise, a power loss could lose the new directory and all of
         // its contents.

@@ -112,10 +112,7 @@ impl Local {
         tuning: Tuning,
         state: Arc<state::Shared>,
     ) -> Self {
-        let is_new_cluster = state.cluster_id().is_none()
-            && identity.cluster_id.is_none()
-            && !identity.founding.is_empty();
-        let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after, is_new_cluster));
+        let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after));
         Self {
             connections: Connections::new(secure.clone(), &tuning),
             progress: Tracker::default(),

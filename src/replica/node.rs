@@ -62,16 +62,15 @@ impl Counters {
         let [no_leader, overloaded, storage_full, unknown] = &self.failed;
         match outcome {
             Ok(_) => self.write_time.observe(latency),
-            Err(ProposeError::NoLeader | ProposeError::NotReady) => Self::add(no_leader),
+            Err(ProposeError::NoLeader | ProposeError::NotReady | ProposeError::Migrating) => {
+                Self::add(no_leader)
+            }
             Err(ProposeError::Overloaded) => Self::add(overloaded),
             Err(ProposeError::StorageFull(_)) => Self::add(storage_full),
             Err(ProposeError::OutcomeUnknown) => Self::add(unknown),
             // Invalid commands, incomplete upgrades, and shutdowns are not counted.
             Err(
-                ProposeError::Invalid(_)
-                | ProposeError::OlderMember
-                | ProposeError::NotFinalized
-                | ProposeError::Failed(_),
+                ProposeError::Invalid(_) | ProposeError::NotFinalized | ProposeError::Failed(_),
             ) => {}
         }
     }
@@ -278,6 +277,11 @@ impl Node {
     pub(crate) fn is_deposed(&self) -> bool {
         let lease = self.local.tuning.election_timeout_max;
         self.hung_disk().is_some() && self.local.unconfirmed().is_none_or(|age| age > lease)
+    }
+
+    /// Returns whether this node's state is below the base format.
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.local.state.active_format() < llm_config_domain::BASE_FORMAT
     }
 
     pub(crate) fn leads(&self) -> bool {

@@ -248,19 +248,21 @@ impl Replica {
         command: &CheckedCommand,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
-        if self.inner.node.local.cluster_id().is_none() {
-            self.wait_for_cluster(deadline).await?;
+        let node = &self.inner.node;
+        let is_writable = || node.local.cluster_id().is_some() && !node.is_migrating();
+        if !is_writable() {
+            let mut progress = node.local.state.watch_progress();
+            let writable = progress.wait_for(|_| is_writable());
+            drop(tokio::time::timeout_at(deadline.into(), writable).await);
+            if node.local.cluster_id().is_none() {
+                return Err(ProposeError::NotReady);
+            }
+            // Without a leader, a restarted node can't replay its log up to the active format.
+            if node.is_migrating() && node.leader_id().is_none() {
+                return Err(ProposeError::NoLeader);
+            }
         }
-        propose::propose(&self.inner.node, command, deadline).await
-    }
-
-    async fn wait_for_cluster(&self, deadline: Instant) -> Result<(), ProposeError> {
-        let mut progress = self.inner.node.local.state.watch_progress();
-        let cluster_exists = progress.wait_for(|_| self.inner.node.local.cluster_id().is_some());
-        match tokio::time::timeout_at(deadline.into(), cluster_exists).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(ProposeError::NotReady),
-        }
+        propose::propose(node, command, deadline).await
     }
 
     /// Changes the cluster membership. Can be called on any node, and is safe to retry because
@@ -602,12 +604,19 @@ impl Replica {
         if has_state { *self.inner.replay.borrow() } else { Replay::Running }
     }
 
-    /// Returns whether the node has recovered, can reach a leader, and has caught up. Stalled writes
-    /// alone don't make a node unready, because its values are still current.
+    /// Returns whether writes wait for the cluster to activate the base format.
+    #[must_use]
+    pub fn is_migrating(&self) -> bool {
+        self.inner.node.is_migrating()
+    }
+
+    /// Returns whether the node has recovered and migrated, can reach a leader, and has caught up.
+    /// Stalled writes alone don't make a node unready, because its values are still current.
     #[must_use]
     pub fn ready(&self) -> bool {
         let status = self.status();
         self.recovered()
+            && !self.is_migrating()
             && status.leader_id.is_some()
             && status.unreachable_leader().is_none()
             && !self.inner.node.local.progress.is_behind(status.applied_index)

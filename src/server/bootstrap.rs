@@ -83,7 +83,6 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let first = &nodes.urls[0];
     // Keep load balancers from sending writes that only one disk would store.
     let voters_min = nodes.urls.len().min(2);
-    // An older node requires `voters_min`, so it rejects a target instead of ignoring it.
     let size = command
         .voters
         .map_or(format!("voters_min={voters_min}"), |voters| format!("voters={voters}"));
@@ -101,9 +100,8 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let started = async || Ok(nodes.client.cluster_id(first).await);
     let cluster_id = poll(command.timeout, started).await?;
     let restored = serde_json::from_slice(&response).map_or(String::new(), |backup| {
-        let RestoredBackup { revision, record_format, dropped_target, missing_master_keys } =
-            backup;
-        let mut warnings = restore_warnings(record_format, dropped_target);
+        let RestoredBackup { revision, dropped_target, missing_master_keys } = backup;
+        let mut warnings = restore_warnings(dropped_target);
         if !missing_master_keys.is_empty() {
             warnings += &format!(
                 "warning: the backup's secrets need master key {}, which {first} doesn't have; add \

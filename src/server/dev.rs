@@ -122,6 +122,14 @@ impl Cluster {
                 }
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
+            while replica.is_migrating() {
+                if Instant::now() >= deadline {
+                    let message =
+                        format!("node {id} is still activating its format after {SERVE_TIMEOUT:?}");
+                    return Err(StartError::Runtime(message).into());
+                }
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
         }
         Ok(())
     }

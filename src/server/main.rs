@@ -20,7 +20,7 @@ use llm_config_server::logging::{self, Format};
 use llm_config_server::node::{LoadSettings, Node, NodeError, Parts, Sockets};
 use llm_config_server::offline;
 use llm_config_server::prepare::Prepare;
-use llm_config_server::settings::{self, Flags, Settings, SettingsError};
+use llm_config_service::settings::{self, Flags, Settings, SettingsError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::level_filters::LevelFilter;
 
@@ -183,7 +183,7 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
     let matches = matches.clone();
     let load_settings: LoadSettings = Box::new(move || {
         let stored_id = |dir: &Path| Disk::node_id(dir).map_err(|error| error.to_string());
-        Settings::load_with(serve.flags.clone(), &matches, config.as_deref(), stored_id)
+        Settings::load(serve.flags.clone(), &matches, config.as_deref(), stored_id)
     });
     let settings = load_settings()?;
     if serve.print_config {

@@ -7,14 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use jiff::{SignedDuration, Timestamp};
 use llm_config_archive::{ArchiveError, Summary};
-use llm_config_domain::Feature;
 use llm_config_replica::{Recovery, RestoreTarget, Restored, StartError};
 use llm_config_service::settings;
 
-const OLDER_FORMAT: &str = "warning: this backup has an older format, so the cluster reuses version \
-    numbers until you run `llm-config cluster finalize`.\n";
-const REPEATED_RESTORE: &str = "If you have restored this file on several members before, restore \
-    it with a new --cluster-token.\n";
 const UNDONE_ACCESS: &str = "note: the restore undid every access change after the backup was \
     created. Repeat any token revocations, user blocks, binding and role changes, approval policy \
     changes and erasures. Sessions have ended. Personal tokens wait for their owner's next sign-in, \
@@ -23,8 +18,7 @@ const PAUSED_WORK: &str = "note: restored rollouts are paused, and off-site uplo
     consent. Check `llm-config rollout list` and `llm-config status`.\n";
 
 /// Returns the warnings to print after restoring a backup.
-pub(crate) fn restore_warnings(record_format: u8, dropped_target: Option<u32>) -> String {
-    let format = if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT };
+pub(crate) fn restore_warnings(dropped_target: Option<u32>) -> String {
     let target = dropped_target.map(|voters| {
         format!(
             "warning: the restore dropped the target size of {voters}, so every node that joins \
@@ -32,7 +26,7 @@ pub(crate) fn restore_warnings(record_format: u8, dropped_target: Option<u32>) -
              any surplus voters.\n"
         )
     });
-    format!("{UNDONE_ACCESS}{PAUSED_WORK}{format}{}", target.unwrap_or_default())
+    format!("{UNDONE_ACCESS}{PAUSED_WORK}{}", target.unwrap_or_default())
 }
 
 /// The `backup` subcommands.
@@ -106,17 +100,16 @@ pub fn restore(command: &Restore) -> Result<String, StartError> {
         initial_cluster: command.initial_cluster.clone(),
         token: command.cluster_token.clone(),
     };
-    let Restored { cluster_id, node_id, revision, source, record_format, dropped_target } =
+    let Restored { cluster_id, node_id, revision, source, dropped_target } =
         llm_config_replica::restore(&command.file, &target)?;
-    let warning = restore_warnings(record_format, dropped_target);
-    let hint = if Feature::RestoreJumps.is_in(record_format) { "" } else { REPEATED_RESTORE };
+    let warning = restore_warnings(dropped_target);
     Ok(format!(
         "restored {} into {}\n\
          new cluster   {cluster_id} (restored from cluster {})\n\
          node          {node_id}\n\
          revision      {revision}\n\
          master keys   {}\n\
-         Restore the same file on every other member, then start all nodes with the same --initial-cluster.\n{warning}{hint}",
+         Restore the same file on every other member, then start all nodes with the same --initial-cluster.\n{warning}",
         command.file.display(),
         command.data_dir.display(),
         source.manifest.cluster_id,

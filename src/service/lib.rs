@@ -171,7 +171,6 @@ struct Inner {
     finalization: cluster::upgrade::Finalization,
     sample_data: AtomicBool,
     token_creation: tokio::sync::Mutex<()>,
-    legacy_rotation: parking_lot::Mutex<Option<secrets::keys::LegacyRotation>>,
     join_token_file: OnceLock<PathBuf>,
     /// The node's effective options as YAML, and its log.
     diagnostics: OnceLock<(String, Logs)>,
@@ -223,7 +222,6 @@ impl Service {
             compacting: AtomicBool::new(false),
             sample_data: AtomicBool::new(false),
             token_creation: tokio::sync::Mutex::new(()),
-            legacy_rotation: parking_lot::Mutex::default(),
             join_token_file: OnceLock::new(),
             diagnostics: OnceLock::new(),
             slowness: parking_lot::Mutex::default(),

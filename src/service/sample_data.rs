@@ -6,10 +6,10 @@
 
 use std::fmt;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use llm_config_domain::search::Search;
-use llm_config_domain::{Details, Entry, Feature};
+use llm_config_domain::{Details, Entry};
 use llm_config_values::schemas::{MODEL, any_prompt};
 use serde_json::{Value, json};
 
@@ -28,8 +28,6 @@ pub const PROMPT_KEY: &str = "prompt/support";
 const AUTHOR: &str = "demo";
 /// More entries than the sample data has, so a full page always includes one of the user's entries.
 const SEARCH_LIMIT: usize = 100;
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(30);
-const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRIES: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -88,7 +86,6 @@ impl Service {
         let _loading = LOADING.lock().await;
         let mut caller = caller.clone();
         caller.name = AUTHOR.into();
-        self.await_format().await?;
         if let Some(outcome) = retry(|| self.existing_samples(&caller)).await?.outcome {
             return Ok(outcome);
         }
@@ -152,16 +149,6 @@ impl Service {
         }
         self.propose_change(&context(), proposal()).await?;
         self.catch_up(context().deadline).await?;
-        Ok(())
-    }
-
-    /// Waits for a new cluster to activate the command format that schemas and proposals need. After
-    /// a timeout, the writes report what is missing.
-    async fn await_format(&self) -> Result<()> {
-        let deadline = Instant::now() + FORMAT_TIMEOUT;
-        while !self.supports(Feature::ApprovalPolicies)? && Instant::now() < deadline {
-            tokio::time::sleep(FORMAT_POLL_INTERVAL).await;
-        }
         Ok(())
     }
 

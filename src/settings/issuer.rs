@@ -28,8 +28,6 @@ pub struct JwtSettings {
     pub audience: Option<String>,
     /// The name of the roles claim. Use dots to select a nested field.
     pub roles_claim: String,
-    /// Whether a group that is named after a role grants that role, until the first binding.
-    pub has_role_groups: bool,
     pub name_claim: String,
     /// The CA bundle for verifying the issuer. If `None`, the system roots are used.
     pub ca: Option<PathBuf>,
@@ -64,7 +62,6 @@ impl JwtSettings {
             issuer,
             audience: None,
             roles_claim: "roles".to_owned(),
-            has_role_groups: true,
             name_claim: "sub".to_owned(),
             ca: None,
             token_file: None,
@@ -99,6 +96,7 @@ impl JwtSettings {
             ];
             return reject_without("--jwt-issuer", others).map(|()| None);
         };
+        optional(&raw.jwt_role_groups, role_groups)?;
         let uses_discovery = keys.is_none() || sign_in.is_some();
         let defaults = Self::of_issuer(interpret(issuer, |text| issuer_url(text, uses_discovery))?);
         let audience = optional(&raw.jwt_audience, non_empty)?;
@@ -112,7 +110,6 @@ impl JwtSettings {
             keys,
             audience,
             roles_claim: optional(&raw.jwt_roles_claim, non_empty)?.unwrap_or(defaults.roles_claim),
-            has_role_groups: optional(&raw.jwt_role_groups, switch)?.unwrap_or(true),
             name_claim: optional(&raw.jwt_name_claim, non_empty)?.unwrap_or(defaults.name_claim),
             ca: optional(&raw.jwt_ca, file)?,
             sign_in,
@@ -128,16 +125,23 @@ impl JwtSettings {
             ("jwt-issuer", json!(jwt.map(|jwt| &jwt.issuer))),
             ("jwt-audience", json!(jwt.map(|jwt| &jwt.audience))),
             ("jwt-roles-claim", json!(jwt.map(|jwt| &jwt.roles_claim))),
-            (
-                "jwt-role-groups",
-                json!(jwt.map(|jwt| if jwt.has_role_groups { "on" } else { "off" })),
-            ),
+            ("jwt-role-groups", json!(jwt.map(|_| "off"))),
             ("jwt-name-claim", json!(jwt.map(|jwt| &jwt.name_claim))),
             ("jwt-ca", json!(jwt.map(|jwt| &jwt.ca))),
             ("sign-in-client", json!(sign_in.map(|sign_in| &sign_in.client))),
             ("sign-in-secret-file", json!(sign_in.map(|sign_in| &sign_in.secret_file))),
         ]
     }
+}
+
+/// Accepts only `off`, because only bindings grant roles.
+fn role_groups(text: &str) -> Result<(), String> {
+    if switch(text) == Ok(false) {
+        return Ok(());
+    }
+    Err(format!(
+        "invalid value {text:?}: expected off, because a group's name doesn't grant a role; bind each group with `llm-config binding create --group`, then remove this option"
+    ))
 }
 
 fn sign_in(raw: &RawOptions) -> Result<Option<SignInSettings>, SettingsError> {
@@ -248,6 +252,14 @@ pub fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn role_groups_can_only_be_off() {
+        assert_eq!(["off", "false"].map(role_groups), [Ok(()), Ok(())]);
+        for text in ["on", "true", "admin"] {
+            assert!(role_groups(text).unwrap_err().contains("binding create --group"), "{text}");
+        }
+    }
 
     #[test]
     fn console_url_accepts_only_plain_paths() {

@@ -152,17 +152,8 @@ pub struct Settings {
 
 impl Settings {
     /// Loads and validates the settings. `matches` is used to distinguish flags from environment
-    /// variables. Without `--node-id`, the ID comes from the data directory.
+    /// variables. Without `--node-id`, `stored_id` reads the ID from the data directory.
     pub fn load(
-        flags: Flags,
-        matches: &ArgMatches,
-        file: Option<&Path>,
-    ) -> Result<Self, SettingsError> {
-        Self::load_with(flags, matches, file, membership::unverified_node_id)
-    }
-
-    /// Like [`Self::load`], but calls `stored_id` to read the data directory's ID.
-    pub fn load_with(
         flags: Flags,
         matches: &ArgMatches,
         file: Option<&Path>,

@@ -100,20 +100,6 @@ fn resource_name(text: &str) -> Result<String, String> {
         .ok_or_else(|| "expected lowercase letters, digits and hyphens".to_owned())
 }
 
-/// Reads the ID from the identity file without depending on the storage engine. The replica verifies
-/// the file's format and checksum when it opens the directory.
-pub(super) fn unverified_node_id(data_dir: &Path) -> Result<Option<u64>, String> {
-    let path = data_dir.join("identity");
-    let text = match std::fs::read_to_string(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        result => result.map_err(|error| format!("{}: {error}", path.display()))?,
-    };
-    match text.lines().find_map(|line| line.strip_prefix("node_id=")?.parse().ok()) {
-        Some(node_id) => Ok(Some(node_id)),
-        None => Err(format!("{}: file is corrupt", path.display())),
-    }
-}
-
 /// Returns `--node-id`, or the ID on the disk if the option is missing. A node that joins
 /// automatically reads its disk later, so its ID is only a preference and 0 means none.
 pub(super) fn node_id(

@@ -16,7 +16,6 @@ const KEEP_DAYS_DEFAULT: usize = 30;
 const KEEP_DAYS_MAX: u64 = 36_500;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OffSiteSettings {
     /// The destination, as `s3://BUCKET/PREFIX`.
     pub location: String,

@@ -201,11 +201,11 @@ options! {
         jwt_keys "jwt-keys" "LLM_CONFIG_JWT_KEYS" "FILE|URL"
             "Path or URL of the issuer's key set (JWKS) [default: discovered from --jwt-issuer]" []
         jwt_roles_claim "jwt-roles-claim" "LLM_CONFIG_JWT_ROLES_CLAIM" "NAME"
-            "Claim that contains the user's roles, e.g. groups or realm_access.roles [default: roles]" []
-        jwt_role_groups "jwt-role-groups" "LLM_CONFIG_JWT_ROLE_GROUPS" "on|off"
-            "Let a group that is named after a role grant that role, until the issuer's first binding [default: on]" []
+            "Claim that contains the user's groups, e.g. groups or realm_access.roles [default: roles]" []
+        jwt_role_groups "jwt-role-groups" "LLM_CONFIG_JWT_ROLE_GROUPS" "off"
+            "Accepts only off. To grant a role to a group, use `binding create --group` [default: off]" []
         jwt_name_claim "jwt-name-claim" "LLM_CONFIG_JWT_NAME_CLAIM" "NAME"
-            "Claim that identifies the user in the history, the audit log and `token create --subject`, e.g. email [default: sub]" []
+            "Claim that identifies the user in the history, the audit log and `binding create --user`, e.g. email [default: sub]" []
         jwt_ca "jwt-ca" "LLM_CONFIG_JWT_CA" "FILE"
             "CA bundle (PEM) for verifying the issuer [default: system CA certificates]" []
         extra_issuers "extra-issuers" "LLM_CONFIG_EXTRA_ISSUERS" "YAML"

@@ -34,7 +34,7 @@ pub fn join(text: &str, has_tls_ca: bool) -> Result<Vec<String>, String> {
             format!("invalid node URL {part:?}: expected http://HOST:PORT or https://HOST:PORT")
         })?;
         let url = format!("{}://{address}", scheme.unwrap_or(implied));
-        // Earlier releases accept `a:1,https://a:1`, so a node with that list must still start.
+        // `a:1,https://a:1` is valid, even if the implied scheme makes both URLs the same.
         let spelling = (scheme == Some(Scheme::Https), address);
         if seen.contains(&spelling) {
             return Err(format!("{url} is listed twice"));

@@ -1,6 +1,6 @@
 //! Finds the words that people typed in a stored comment.
 //!
-//! The server wraps those words in generated text, which older clients rely on:
+//! The server wraps those words in generated text:
 //!
 //! | Writer | Stored comment |
 //! |---|---|

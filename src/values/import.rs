@@ -1,7 +1,7 @@
 //! The rules for the empty, masked, referenced, unchanged and detected secrets in an imported file.
 //!
 //! The service applies them to imports from the console and the plan API. The CLI applies them
-//! itself, because it also imports into older servers, and in several transactions.
+//! itself, because it imports in several transactions.
 
 use crate::credentials::{self, credential_paths, is_guessed_credential};
 use crate::json::{MASK, RawValue, same_text};

@@ -5,16 +5,9 @@ use serde_json::json;
 
 use super::harness::Cli;
 
-/// Starts a node and waits until it supports service tokens.
-fn start() -> Cli {
-    let cli = Cli::secured();
-    cli.eventually("token create probe --service --role viewer");
-    cli
-}
-
 #[test]
 fn reads_and_reveals_only_what_its_environment_serves() {
-    let cli = start();
+    let cli = Cli::secured();
     cli.ok("set shared model --string small");
     cli.ok("set shared inherited --string from-base --secret");
     cli.ok("set shop overridden --string hidden --secret");
@@ -42,7 +35,7 @@ fn reads_and_reveals_only_what_its_environment_serves() {
 
 #[test]
 fn accepts_a_tenant_pattern_an_expiry_and_a_certificate() {
-    let cli = start();
+    let cli = Cli::secured();
     let token = cli
         .json("token create web --app tenants/*,shop --env prod --expires-in 1d --certificate web");
     has(&token, json!({"service": true, "certificate": "web"}));
@@ -53,7 +46,7 @@ fn accepts_a_tenant_pattern_an_expiry_and_a_certificate() {
 
 #[test]
 fn rotation_reuses_the_role_unless_it_was_modified() {
-    let cli = start();
+    let cli = Cli::secured();
     let create = "token create web --app shop --env production";
     let first = cli.json(create);
     let second = cli.json(create);
@@ -68,7 +61,7 @@ fn rotation_reuses_the_role_unless_it_was_modified() {
 
 #[test]
 fn requires_one_explicit_environment() {
-    let cli = start();
+    let cli = Cli::secured();
     cli.ok("context set admin --env production");
     let create = "token create web --app shop --context admin";
     cli.fails(create, 2, "--app requires --env");
@@ -78,7 +71,7 @@ fn requires_one_explicit_environment() {
 
 #[test]
 fn fails_if_the_creator_cannot_grant_inherited_secrets() {
-    let cli = start();
+    let cli = Cli::secured();
     cli.ok("role put issuer --grant auth,read --grant reveal@shop:production");
     cli.add_token("issuer", "--role issuer");
     // With an existing role, the server would accept the request.

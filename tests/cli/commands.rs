@@ -123,18 +123,13 @@ fn token_create_prints_token_once() {
 }
 
 #[test]
-fn unsupported_features_fail_without_writing() {
-    let (cli, _) = proxy::start("CreateSubjectToken", |_, _| Fault::Unimplemented);
-    cli.fails(
-        "token create ada --role viewer --subject ada@example.com",
-        1,
-        "does not support --subject",
-    );
-    let (cli, _) = proxy::start("ChangeService", |_, _| Fault::Unimplemented);
-    for line in ["set n k 1 --propose why", "change list n", "resolve n --change k3f9q2bd"] {
-        cli.fails(line, 1, "does not support proposals");
+fn subject_option_points_to_bindings_and_creates_nothing() {
+    let cli = Cli::secured();
+    for options in ["", "--role viewer", "--role viewer --service", "--app shop --env prod"] {
+        let create = format!("token create ada --subject ada@example.com {options}");
+        cli.fails(&create, 2, "binding create --user");
     }
-    assert_eq!(cli.revision(), 0);
+    assert_eq!(column(&cli.json("token list"), "name"), json!(["bootstrap"]));
 }
 
 #[test]
@@ -252,11 +247,10 @@ fn paginates_filters_and_verifies_audit_log() {
 
 #[test]
 fn revokes_token_by_name_after_a_slow_lookup() {
-    let (cli, _) =
-        proxy::start(
-            "/ListTokenPage",
-            |number, _| if number == 1 { Fault::Hang } else { Fault::None },
-        );
+    let (cli, _) = proxy::start(
+        "/ListTokens",
+        |number, _| if number == 1 { Fault::Hang } else { Fault::None },
+    );
     cli.add_token("app", "--role viewer");
     cli.ok("token revoke app");
     cli.fails("token revoke app", 1, "NOT_FOUND");

@@ -21,7 +21,7 @@ fn context_lifecycle() {
 
     // The first context is selected automatically.
     assert_eq!(call("whoami").json()["name"], "bootstrap");
-    call("set n k 1").prints("\"environment\": \"production\"");
+    call("set n k 1").prints("\"env\": \"production\"");
     call("list n --env base --output table").prints("KEY").omits("k");
     call("context list").prints("*").prints("dead");
     call("context show here").prints("environment: production");

@@ -1,6 +1,8 @@
 //! Tests `binding`, `user`, `login` and `logout`. `tests/browser` covers a successful login.
 
-use llm_config_tests::{assert_contains, has};
+use std::process::Command;
+
+use llm_config_tests::{ROOT, assert_contains, has, succeed};
 use serde_json::json;
 
 use super::harness::Cli;
@@ -56,12 +58,17 @@ fn manages_bindings_blocks_and_logins() {
 }
 
 #[test]
-fn revoking_a_subject_token_warns_about_groups() {
-    let cli = Cli::secured();
-    let revoke = |options: &str| {
-        let token = cli.json(&format!("token create ada --role viewer {options}"));
-        cli.ok(&format!("token revoke {}", token["id"].as_str().unwrap()))
-    };
-    revoke("--subject ada@example.com").says("warning: ada@example.com still has any access");
-    revoke("").omits("warning");
+fn revoking_a_stored_subject_token_warns_about_groups() {
+    // This fixture has the subject token `ada`, and doesn't use the tests' master key.
+    let mut cli = Cli::offline(1);
+    let node = &mut cli.cluster.nodes[0];
+    node.extra_args.clear();
+    let fixture = format!("{ROOT}/tests/fixtures/format-9/data");
+    succeed(Command::new("cp").arg("-R").arg(fixture).arg(&node.data_dir));
+    node.serve();
+
+    cli.ok("token list").prints("subject ada@example.com");
+    cli.ok("token revoke ada").says("warning: ada@example.com still has any access");
+    cli.add_token("app", "--role viewer");
+    cli.ok("token revoke app").omits("warning");
 }

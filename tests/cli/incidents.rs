@@ -1,5 +1,7 @@
 //! Tests the second step of an incident: the promotion, rollback or import that follows an undo.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::{Value, json};
 
 use super::harness::{Cli, Run};
@@ -266,29 +268,64 @@ fn command_that_matches_nothing_says_why() {
 }
 
 #[test]
-fn older_server_never_ignores_an_option() {
-    let (cli, _) = proxy::start("WithOptions", |_, _| Fault::Unimplemented);
+fn node_that_would_ignore_an_option_causes_an_error() {
+    let (cli, _) = proxy::start(".strict", |_, _| Fault::Unimplemented);
     cli.write(".env", "API_KEY=live\n");
+    run_all(&cli, &["set n k 1 -e staging", "set n k 2 -e staging"]);
+    let revision = cli.revision();
+    for line in [
+        "promote n --from staging --to production --exclude k",
+        "rollback n k -e staging",
+        "import n .env --detect-secrets",
+        "import n .env --detect-secrets --propose why",
+        "rollout start n k 3 -e staging --guarded",
+        "rollout start n k 3 -e staging --guarded --dry-run",
+        "rollout start n k 3 -e staging --user ada",
+        "token create job --role viewer --service",
+        "role put job --grant backup --force",
+        "backup create store.backup",
+    ] {
+        cli.fails(line, 1, "upgrade the nodes");
+    }
+    assert_eq!(cli.revision(), revision);
+    cli.ok("set n API_KEY live --string --secret").says("upgrade the nodes");
+}
+
+#[test]
+fn commands_without_new_options_use_plain_paths() {
+    let (cli, strict_requests) = proxy::start(".strict", |_, _| Fault::Unimplemented);
+    cli.write("file.json", r#"{"other": 1}"#);
     run_all(
         &cli,
-        &["set n k 1 -e staging", "set n k 2 -e staging", "import n .env --detect-secrets"],
+        &[
+            "set n k 1 -e staging",
+            "set n k 2 -e staging",
+            "rollback n k 1 -e staging",
+            "list n -e staging",
+            "import n file.json",
+            "rollout start n other 2",
+            "rollout abort n other",
+            "role put job --grant backup",
+            "role list",
+            "token create job --role job",
+            "status",
+            PROMOTE,
+        ],
     );
-    cli.fails(&format!("{PROMOTE} --exclude k"), 1, "upgrade all nodes");
-    cli.ok("rollback n k -e staging").says("can't check");
-    run_all(&cli, &[PROMOTE, "import n .env --detect-secrets --propose why"]);
     assert_eq!(served(&cli, "k"), 1);
+    assert_eq!(strict_requests.load(Ordering::SeqCst), 0);
 }
 
 #[test]
 fn plan_is_applied_by_an_upgraded_follower_of_an_old_leader() {
     // The node advertises the proxy as the leader, and its own address serves as the follower.
-    let (mut cli, _) = proxy::start("WithOptions", |_, _| Fault::Unimplemented);
+    let (mut cli, _) = proxy::start(".strict", |_, _| Fault::Unimplemented);
     cli.endpoints = format!("{},{}", cli.endpoints, cli.cluster.nodes[0].ports.grpc);
     cli.ok("set n k 0");
     // Each command starts at a random endpoint.
     for value in 1..=10 {
         cli.ok(&format!("set n k {value}"));
-        cli.ok("rollback n k").omits("can't check");
+        cli.ok("rollback n k");
         assert_eq!(served(&cli, "k"), 0);
     }
     run_all(&cli, &["set n a 1 -e staging", "set n b 1 -e staging"]);

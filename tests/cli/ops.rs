@@ -160,8 +160,8 @@ fn daily_check_reports_off_site_lag() {
         // After 50 hours, the check fails, but only if off-site backups are configured.
         (1.0, [190_000.0, 190_000.0], recently, "failed"),
         (1.0, [190_000.0, 190_000.0], 0.0, "attention"),
-        // An upgrade from 0.3.0 is pending.
-        (1.0, [-1.0, -1.0], recently, "attention"),
+        // The nodes haven't measured the lag yet.
+        (1.0, [-1.0, -1.0], recently, "not_checked"),
         (1.0, [-1.0, -1.0], 0.0, "not_checked"),
     ] {
         let line = daily(vec![
@@ -170,7 +170,6 @@ fn daily_check_reports_off_site_lag() {
             ("backup_off_site_attempt", vec![(FIRST, last_attempt)]),
             ("backup_off_site_failing", vec![(FIRST, 0.0)]),
             ("backup_off_site_needs_consent", vec![(FIRST, 0.0)]),
-            ("backup_last_taken", vec![(FIRST, now() - 600.0)]),
         ]);
         let exit_code = (expected == "failed").into();
         Report::of(&cli, &line, exit_code).row("off-site backup", "", expected);
@@ -183,7 +182,7 @@ fn daily_check_reports_failures() {
     let line = daily(vec![
         // List these two first so that their queries don't match `up{` below.
         ("count by (cluster) (up", vec![(&[("cluster", "c")], 1.0)]),
-        ("avg_over_time(up", vec![(&[], 99.0)]),
+        ("avg_over_time(instance:llm_config_serving:up", vec![(&[], 99.0)]),
         ("min_over_time(timestamp", vec![(FIRING, 1_700_000_000.0)]),
         ("max_over_time(timestamp", vec![(FIRING, 1_700_000_060.0)]),
         ("severity, instance) (ALERTS", vec![(FIRING_ON_A, 1.0)]),

@@ -272,11 +272,12 @@ fn write_succeeds_if_its_plan_hangs() {
 }
 
 #[test]
-fn released_commands_work_without_plans() {
-    let (cli, _) = proxy::start("PlanService", |_, _| Fault::Unimplemented);
+fn commands_work_if_their_plan_is_too_large() {
+    let (cli, _) = proxy::start("/GetPlan", |_, _| Fault::TooLarge);
     cli.ok("set n k 1");
     cli.ok("rollout start n k 9 -e prod");
     cli.ok("set n k 2").says("1% of users still get its value");
+    cli.ok("rollout abort n k -e prod");
     cli.write("file.json", r#"{"k": 1}"#);
     for line in ["rollback n k 1", "txn --set n k 1", "import n file.json"] {
         cli.ok(&format!("{line} --dry-run")).prints("- 2\n    + 1");
@@ -284,7 +285,7 @@ fn released_commands_work_without_plans() {
         cli.ok(&format!("change show {id}")).prints("- 2\n    + 1");
     }
     cli.fails("txn --delete n absent --dry-run", 1, "does not exist");
-    cli.fails(PROMOTE, 1, "upgrade all nodes");
+    cli.fails(PROMOTE, 1, "PAYLOAD_TOO_LARGE");
 }
 
 #[test]

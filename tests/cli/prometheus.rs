@@ -79,7 +79,7 @@ fn healthy_metrics(now: f64) -> Vec<Canned> {
         ("avg_over_time(process_resident", scalar(1.5)),
         ("avg_over_time(job:config_errors", scalar(0.05)),
         ("avg_over_time(job_group:config_errors", scalar(0.05)),
-        ("avg_over_time(up", scalar(100.0)),
+        ("avg_over_time(instance:llm_config_serving:up", scalar(100.0)),
         ("avg_over_time(slo:sli_bad", scalar(99.95)),
         ("deriv(llm_config_storage_free", vec![(NODE, -1e3)]),
         ("deriv(storage_size", vec![(NODE, 1e3)]),

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use llm_config_tests::own_ip;
-use tonic::Status;
+use prost::Message as _;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
+use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
 use super::harness::Cli;
@@ -20,8 +21,32 @@ pub enum Fault {
     LoseResponse,
     /// Never responds.
     Hang,
-    /// Responds like an older server that doesn't implement the method.
+    /// Responds like a 0.6 node responds to a `.strict` path.
     Unimplemented,
+    /// Rejects the request with `PAYLOAD_TOO_LARGE`.
+    TooLarge,
+}
+
+/// The part of `google.rpc.Status` that carries an error code.
+#[derive(prost::Message)]
+struct StatusDetails {
+    #[prost(message, repeated, tag = "3")]
+    details: Vec<prost_types::Any>,
+}
+
+#[derive(prost::Message)]
+struct ErrorInfo {
+    #[prost(string, tag = "1")]
+    reason: String,
+}
+
+fn too_large() -> Status {
+    let info = prost_types::Any {
+        type_url: "type.googleapis.com/google.rpc.ErrorInfo".to_owned(),
+        value: ErrorInfo { reason: "PAYLOAD_TOO_LARGE".to_owned() }.encode_to_vec(),
+    };
+    let details = StatusDetails { details: vec![info] }.encode_to_vec();
+    Status::with_details(Code::InvalidArgument, "the response is too large", details.into())
 }
 
 /// Starts a node behind a proxy. Returns the CLI and a counter of requests whose path contains
@@ -59,6 +84,7 @@ pub fn start(
                         forward.await.map(|_| Status::unavailable("").into_http())
                     }
                     Fault::Hang => std::future::pending().await,
+                    Fault::TooLarge => Ok(too_large().into_http()),
                     Fault::Unimplemented => {
                         let mut status = Status::unimplemented("");
                         status.metadata_mut().insert("x-request-id", "1".parse().unwrap());

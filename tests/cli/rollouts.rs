@@ -83,25 +83,24 @@ fn start_takes_value_file_or_stdin() {
 }
 
 #[test]
-fn list_keeps_fields_of_earlier_releases() {
+fn list_summarizes_the_next_step() {
     let cli = start();
     let started = cli.json("rollout start n greet 2 --steps 5,100 --every 10m --comment why");
-    let expected = json!({"key": "greet", "share": 5, "next": "100 %", "comment": "why", "id": 1});
+    let expected =
+        json!({"key": "greet", "percent": 5.0, "next_percent": 100.0, "comment": "why", "id": 1});
     has(&started[0], expected);
-    assert!(started[0]["at"].is_string() && started[0]["by"] == started[0]["started_by"]);
+    assert!(started[0]["next_at"].is_string());
 
     cli.ok("rollout advance n greet");
-    let comment = cli.get("rollout/greet").json()["comment"].clone();
-    let expected = json!({"share": 100, "next": "everybody", "comment": comment});
+    let expected = json!({"percent": 100.0, "next_percent": null, "comment": "why"});
     has(&cli.json("rollout list n")[0], expected);
 
     for line in ["set n greet 7", "set n a 1", "rollout start n a 2", "set n rollout/b 1"] {
         cli.ok(line);
     }
     let list = cli.json("rollout list n");
-    let paused = "stands still: the entry is at version 2, not 1";
-    assert_eq!(column(&list, "next"), json!(["waits for a decision", "is no rollout", paused]));
-    assert_eq!(column(&list, "at"), json!([null, null, null]));
+    assert_eq!(column(&list, "reason"), json!(["", "the entry is at version 2, not 1"]));
+    assert_eq!(column(&list, "next_at"), json!([null, null]));
     cli.ok("rollout list n").prints("10% (manual)").prints("the entry is at version 2, not 1");
 }
 
@@ -178,24 +177,6 @@ fn advance_with_lost_response_takes_one_step() {
 }
 
 #[test]
-fn only_abort_works_on_older_node() {
-    let (cli, _) = proxy::start("RolloutService", |_, _| Fault::Unimplemented);
-    cli.ok("set n greet 1");
-    let rollout = r#"{"value": {"value": 2, "from": 1, "share": 10}}"#;
-    put(cli.cluster.nodes[0].ports.http, "configs/n/rollout%2Fgreet", rollout);
-    for line in
-        ["start n greet 3", "list", "get n greet", "promote n greet", "abort n greet --id 1"]
-    {
-        cli.fails(&format!("rollout {line}"), 1, "finish upgrading the cluster");
-    }
-    cli.ok("rollout abort n greet --propose why").says("change show");
-    assert_eq!(cli.get("rollout/greet").status, 200);
-    cli.ok("rollout abort n greet --wait").says("aborted the rollout of greet");
-    assert_eq!(cli.get("rollout/greet").status, 404);
-    cli.fails("rollout abort n greet", 1, "check --env");
-}
-
-#[test]
 fn reports_a_fix_that_a_rollout_hides() {
     let cli = start();
     cli.ok("rollout start n greet 2 --steps 30 --env production");
@@ -257,17 +238,6 @@ fn start_prints_inherited_rollouts_only_in_a_table() {
 }
 
 #[test]
-fn lists_work_on_nodes_without_the_inherited_calls() {
-    let (cli, _) = proxy::start("WithInherited", |_, _| Fault::Unimplemented);
-    cli.ok("set n greet 1");
-    cli.ok("rollout start n greet 2 --env staging");
-    cli.ok("set n other 1 --propose why");
-    cli.ok("rollout list n --env staging").prints("greet");
-    cli.ok("change list n --env staging").prints("other");
-    assert_eq!(cli.json("change list n --env staging"), json!([]));
-}
-
-#[test]
 fn entry_that_became_a_secret_can_only_be_aborted() {
     let cli = Cli::secured();
     cli.ok("set n greet 1");
@@ -296,7 +266,7 @@ fn report(cli: &Cli, name: &str, details: serde_json::Value) {
 fn guarded_rollout_shows_its_evidence_and_reason() {
     let cli = start();
     let start = "rollout start n greet 2 --guarded --every 1s";
-    cli.eventually(&format!("{start} --dry-run")).prints("guarded");
+    cli.ok(&format!("{start} --dry-run")).prints("guarded");
     cli.fails(&format!("{start} --steps 100"), 1, "must start below 100");
     cli.ok(start);
     let list = |text: &str| cli.ok("rollout list n").stdout.contains(text).then_some(());
@@ -316,7 +286,7 @@ fn guarded_rollout_shows_its_evidence_and_reason() {
 #[test]
 fn ignore_token_overrules_a_rejection_in_resume_and_wait() {
     let cli = start();
-    cli.eventually("rollout start n greet 2 --guarded");
+    cli.ok("rollout start n greet 2 --guarded");
     let rollout =
         json!({"namespace": "n", "environment": "base", "key": "greet", "id": 1, "problem": "no"});
     report(&cli, "notebook", json!({"rejected_rollouts": [rollout]}));

@@ -171,32 +171,25 @@ impl<'c> Request<'c> {
             };
         }
         let Self { environment, revision, .. } = *self;
-        let write = |op| {
+        let write = |op, import| {
             let operations = vec![v1::TxnOp { op: Some(op) }];
-            Intent::Write(plan_request::Write { operations, ..Default::default() })
+            Intent::Write(plan_request::Write { operations, import, ..Default::default() })
         };
         let set = request!(txn_op::Set, environment: environment, key: "k", value: "9");
         let start = request!(StartRolloutRequest, environment: environment, key: "k", value: "9");
-        let mut options = v1::PlanOptions::default();
         let intent = match self.change {
-            Change::Set => write(v1::txn_op::Op::Set(set)),
-            Change::Import => {
-                options.import.get_or_insert_default();
-                write(v1::txn_op::Op::Set(set))
+            Change::Set => write(v1::txn_op::Op::Set(set), None),
+            Change::Import => write(v1::txn_op::Op::Set(set), Some(v1::ImportRules::default())),
+            Change::Delete => {
+                let delete = request!(txn_op::Delete, environment: environment, key: "k");
+                write(v1::txn_op::Op::Delete(delete), None)
             }
-            Change::Delete => write(v1::txn_op::Op::Delete(
-                request!(txn_op::Delete, environment: environment, key: "k"),
-            )),
-            Change::Promote => {
-                options.accept_routine = true;
-                Intent::Promote(request!(plan_request::Promote, from: "staging", to: environment))
-            }
-            Change::Rollback => {
-                options.previous = true;
-                Intent::Rollback(
-                    request!(plan_request::Rollback, environment: environment, key: "k"),
-                )
-            }
+            Change::Promote => Intent::Promote(
+                request!(plan_request::Promote, from: "staging", to: environment, accept_routine: true),
+            ),
+            Change::Rollback => Intent::Rollback(
+                request!(plan_request::Rollback, environment: environment, key: "k", previous: true),
+            ),
             Change::Revert => Intent::Revert(request!(plan_request::Revert, revision: revision)),
             Change::RevertTo => {
                 let point = v1::Point { at: Some(v1::point::At::Revision(revision - 1)) };
@@ -204,26 +197,21 @@ impl<'c> Request<'c> {
                     request!(plan_request::RevertTo, environment: environment, point: point),
                 )
             }
-            Change::StartRollout => Intent::StartRollout(v1::StartRolloutWithDetailsRequest {
+            Change::StartRollout => Intent::StartRollout(plan_request::StartRollout {
                 rollout: Some(start.clone()),
                 ..Default::default()
             }),
         };
-        let plan = Some(v1::PlanRequest { intent: Some(intent), read: None });
-        let mut get = v1::GetPlanWithOptionsRequest::default();
-        get.request.clone_from(&plan);
-        get.options = Some(options.clone());
-        let mut apply = v1::ApplyPlanWithOptionsRequest::default();
-        apply.request.get_or_insert_default().plan = plan;
-        apply.options = Some(options);
+        let plan = v1::PlanRequest { intent: Some(intent), ..Default::default() };
+        let apply = v1::ApplyPlanRequest { plan: Some(plan.clone()), ..Default::default() };
 
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let client = Client::connect([&self.cli.endpoints]).unwrap();
-            let found = client.get_plan_with_options(get).await.unwrap().notices;
+            let found = client.get_plan(plan).await.unwrap().notices;
             let shown = found.iter().map(|notice| format!("{}: {}", notice.kind, notice.message));
             let is_made = match self.change {
                 Change::StartRollout => client.start_rollout(start).await.is_ok(),
-                _ => client.apply_plan_with_options(apply).await.is_ok(),
+                _ => client.apply_plan(apply).await.is_ok(),
             };
             (shown.collect(), is_made)
         })

@@ -12,7 +12,6 @@ const WAIT: &str = "clients shop --env production --wait --fail-on-locked-out";
 
 fn start() -> Cli {
     let cli = Cli::secured();
-    cli.eventually("token create probe --service --role viewer");
     cli.ok("set shop key sk-old --string --secret");
     cli
 }

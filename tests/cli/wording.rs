@@ -152,7 +152,7 @@ fn warns_about_access_changes_with_side_effects() {
     cli.ok("role put ci --grant read@a --grant backup").omits("warning");
     cli.ok("role put job --grant read,backup@a").says("`backup` is cluster-wide");
     cli.add_token("second", "--role admin");
-    cli.ok("token revoke bootstrap --token-file second").says("backup job");
+    cli.ok("token revoke bootstrap --token-file second").says("backup job uses this token");
 }
 
 #[test]

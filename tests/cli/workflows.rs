@@ -17,8 +17,8 @@ fn with_rollout(environment: &str) -> Cli {
     cli
 }
 
-/// Returns a file that contains a rollout, as earlier releases exported it.
-fn old_export() -> String {
+/// Returns a file that contains a rollout, as `export --include-rollouts` writes it.
+fn export_with_rollout() -> String {
     format!(r#"{{"greeting": "stable", "rollout/greeting": {ROLLOUT}}}"#)
 }
 
@@ -30,8 +30,8 @@ fn import_does_not_restart_aborted_rollout() {
     let revision = cli.revision();
 
     cli.pipe(IMPORT, &export).exits(0, "0 added, 0 changed").omits("warning");
-    cli.pipe(IMPORT, &old_export()).exits(0, "0 added, 0 changed").says(SKIPPED);
-    cli.pipe(&format!("{IMPORT} --include-rollouts"), &old_export()).exits(1, "has ended");
+    cli.pipe(IMPORT, &export_with_rollout()).exits(0, "0 added, 0 changed").says(SKIPPED);
+    cli.pipe(&format!("{IMPORT} --include-rollouts"), &export_with_rollout()).exits(1, "has ended");
     assert_eq!((cli.revision(), cli.get("rollout/greeting").status), (revision, 404));
 }
 
@@ -41,15 +41,17 @@ fn copying_staging_does_not_start_rollout_in_production() {
     let import = format!("{IMPORT} --env production");
     let export = cli.ok("export --namespace n --env staging").stdout;
     cli.pipe(&import, &export).exits(0, "1 added");
-    cli.pipe(&import, &old_export()).exits(0, "0 added").says(SKIPPED);
+    cli.pipe(&import, &export_with_rollout()).exits(0, "0 added").says(SKIPPED);
     assert_eq!(column(&cli.json("list n --env production"), "key"), json!(["greeting"]));
 
     // The rollout's starting version doesn't match the entry in this namespace.
     cli.ok("set other greeting 1");
-    cli.pipe("import - --namespace other", &old_export()).exits(0, "1 changed").says(SKIPPED);
+    cli.pipe("import - --namespace other", &export_with_rollout())
+        .exits(0, "1 changed")
+        .says(SKIPPED);
     assert_eq!(column(&cli.json("list other"), "key"), json!(["greeting"]));
 
-    cli.pipe(&format!("{import} --include-rollouts"), &old_export()).exits(0, "1 added");
+    cli.pipe(&format!("{import} --include-rollouts"), &export_with_rollout()).exits(0, "1 added");
     cli.ok("get n rollout/greeting --env production").prints("trial");
 }
 
@@ -70,9 +72,10 @@ fn export_omits_rollouts_unless_included() {
 #[test]
 fn dry_run_and_proposal_skip_rollouts() {
     let cli = Cli::start();
-    let dry_run = cli.pipe(&format!("{IMPORT} --dry-run"), &old_export());
+    let dry_run = cli.pipe(&format!("{IMPORT} --dry-run"), &export_with_rollout());
     dry_run.exits(0, SKIPPED).prints("1 added").omits("trial");
-    let proposal = cli.pipe(&format!("{IMPORT} --propose why"), &old_export()).exits(0, SKIPPED);
+    let proposal =
+        cli.pipe(&format!("{IMPORT} --propose why"), &export_with_rollout()).exits(0, SKIPPED);
     cli.ok(&format!("change show n {}", proposal.stdout)).prints("stable").omits("trial");
 }
 
@@ -94,7 +97,7 @@ fn replace_aborts_rollout_only_with_its_entry() {
         cli.get("rollout/greeting").status
     };
     assert_eq!(replace("", STABLE), 200);
-    assert_eq!(replace("", &old_export()), 200);
+    assert_eq!(replace("", &export_with_rollout()), 200);
     assert_eq!(replace("--prefix rollout/", STABLE), 200);
     cli.ok("delete n --prefix rollout/ --dry-run").prints("1 deleted");
     assert_eq!(replace("", &format!(r#"{{"rollout/greeting": {ROLLOUT}}}"#)), 404);
@@ -146,14 +149,14 @@ fn history_links_promoted_version_to_rollout() {
 }
 
 #[test]
-fn create_only_write_restarts_an_aborted_rollout() {
+fn create_only_write_repeats_an_aborted_rollout_as_paused() {
     let cli = with_rollout("base");
     cli.ok("rollout abort n greeting");
     let write = format!("set n rollout/greeting {ROLLOUT}");
     let start = format!("{write} --expected-version 0 --idempotency-key start");
     cli.fails(&write, 1, "has ended");
     assert_eq!(cli.json(&start), cli.json(&start));
-    assert_eq!(cli.json("rollout get n greeting")["state"], "running");
+    assert_eq!(cli.json("rollout get n greeting")["state"], "paused");
 
     cli.ok("rollout abort n greeting");
     cli.ok("rollout start n greeting 2 --steps 10,10,100");
@@ -164,7 +167,7 @@ fn create_only_write_restarts_an_aborted_rollout() {
 fn import_lowers_a_running_rollout_but_does_not_raise_it() {
     let cli = with_rollout("base");
     let percent = || cli.json("rollout get n greeting")["percent"].as_f64().unwrap();
-    let lowered = old_export().replace("50", "0");
+    let lowered = export_with_rollout().replace("50", "0");
     cli.pipe(IMPORT, &lowered.replace("trial", "another")).exits(0, SKIPPED);
     cli.pipe(&format!("{IMPORT} --dry-run"), &lowered).ok().prints("1 changed");
     assert_eq!(percent(), 50.0);
@@ -172,8 +175,8 @@ fn import_lowers_a_running_rollout_but_does_not_raise_it() {
     assert_eq!(percent(), 0.0);
 
     let revision = cli.revision();
-    cli.pipe(IMPORT, &old_export().replace("stable", "new")).exits(1, "from 0% to 50%");
+    cli.pipe(IMPORT, &export_with_rollout().replace("stable", "new")).exits(1, "from 0% to 50%");
     assert_eq!(cli.revision(), revision);
-    cli.pipe(&format!("{IMPORT} --include-rollouts"), &old_export()).ok();
+    cli.pipe(&format!("{IMPORT} --include-rollouts"), &export_with_rollout()).ok();
     assert_eq!(percent(), 50.0);
 }

@@ -9,7 +9,8 @@ import pytest
 SUITES = ("names", "manual", "permissions", "roles", "chart")
 
 # Maps a phrase from an upgrade step in the changelog to the differences that the break causes, as the failing test
-# prints them. `*` matches any text. A pattern that matches no difference fails the test.
+# prints them. `*` matches any text. A pattern that matches no difference fails the test. A break that no snapshot
+# records has no patterns, but still needs its upgrade step.
 BREAKS: dict[str, list[str]] = {
     "`founders`, `disks`, `restore.file` and `restore.token`": [
         # The schema accepts any value, so that the chart's own error can name the upgrade step.
@@ -18,6 +19,12 @@ BREAKS: dict[str, list[str]] = {
         "names: helm restore: `file` was *, and is now `any`",
         "names: helm restore: `token` was *, and is now `any`",
     ],
+    "named after a role": ["permissions: unbound-admin-group no longer writes *"],
+    "`jwt-role-groups`": [],
+    "`token create --subject`": ["names: command llm-config token create: `--subject` was removed or changed"],
+    "Replace the CLI": [],
+    "Regenerate gRPC clients": [],
+    "`llm-config-server`": [],
 }
 
 

@@ -156,6 +156,10 @@ class Runner:
         grants = grants or [parse_grant("abort@unrelated")]
         cluster.call("PUT", f"auth/roles/{name}", {"grants": grants})
         token = cluster.call("POST", "auth/tokens", {"name": name, "roles": [name]})["token"]
+        return self._run(arguments, name, token)
+
+    def _run(self, arguments: list[str], namespace: str, token: str) -> str:
+        cluster = self._cluster
         env = clean_environment() | {
             "LLM_CONFIG_ENDPOINTS": ",".join(cluster.endpoints),
             "LLM_CONFIG_TOKEN": token,

@@ -554,14 +554,6 @@ def promotion_form(c: Choices) -> Call:
     return replace(promotion_page(c), body=form(c))
 
 
-@covers("POST /console/compare/{ns}", 1.5)
-def pinned_promotion_form(c: Choices) -> Call:
-    call = promotion_page(c)
-    key = c.pick(c.place.key, *PLAIN_KEYS)
-    entry = f"{c.pick('base', call.query['from'])} {c.pick(1, 2)} {c.pick(0, 2, c.version())} {key}"
-    return replace(call, body=form(c, entry=entry))
-
-
 @covers("POST /console/change/{ns}/{id}")
 def decision_form(c: Choices) -> Call:
     return at(c.proposal(), form(c, "approve", "decline"))

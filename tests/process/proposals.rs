@@ -9,9 +9,7 @@ use llm_config_client::{Client, Environment};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use llm_config_tests::{
-    Cluster, Process, assert_contains, finish, has, succeed, wait_for, wait_until,
-};
+use llm_config_tests::{Cluster, Process, assert_contains, finish, has, succeed, wait_for};
 
 const ROOT: &str = "a-token-for-the-tests-0123456789-abcdefgh";
 
@@ -36,9 +34,7 @@ impl Team {
         ];
         node.serve();
         let role = "role put author --grant read,propose@shop --grant read,write,delete@acme";
-        wait_until("the cluster supports proposal permissions", || {
-            team.run("root", role).0 == Some(0)
-        });
+        team.ok("root", role);
         team.ok("root", "role put owner --grant read,approve@shop --grant read@acme");
         for (name, role) in [("ada", "author"), ("ben", "owner"), ("evals", "owner")] {
             let created = team.json("root", &format!("token create {name} --role {role}"));

@@ -20,7 +20,7 @@ fn path(format: u8, name: &str) -> PathBuf {
     Path::new(RECORDED).join(format!("format-{format}/{name}"))
 }
 
-fn backup(format: u8) -> PathBuf {
+pub(super) fn backup(format: u8) -> PathBuf {
     path(format, "online.backup")
 }
 

@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use llm_config_tests::{Cluster, assert_contains, finish, http_with, succeed, wait_until};
+use llm_config_tests::{Cluster, assert_contains, finish, http_with, succeed};
 use serde_json::Value;
 
 use super::backup::{create, restore};
-use super::data_dirs::{FIXTURES, copy_dir};
+use super::recorded;
 
 const MODEL: &str = "/api/v1/configs/test/model";
 
@@ -75,24 +75,18 @@ fn repeated_restores_reuse_no_identifier() {
 }
 
 #[test]
-fn older_backup_protects_readers_and_versions_jump_after_finalization() {
-    let mut cluster = Cluster::new(1);
-    copy_dir(&Path::new(FIXTURES).join("format-4/data"), &cluster.nodes[0].data_dir);
-    cluster.serve();
-    wait_until("format 6 is active", || {
-        cluster.nodes[0].cluster().unwrap()["upgrade"]["active_format"] == 6
-    });
-    let backup = cluster.dir.path().join("backup");
-    create(&cluster, &backup);
+fn restores_of_an_old_backup_reuse_no_identifier() {
+    let mut cluster = Cluster::started(3);
+    let backup = recorded::backup(6);
+    restore_in_place(&mut cluster, &backup);
     let mut lost = set(&cluster, "undone");
     for value in ["first", "second"] {
-        assert_contains(&restore_in_place(&mut cluster, &backup), "cluster finalize");
+        restore_in_place(&mut cluster, &backup);
         let fixed = set(&cluster, value);
+        assert_eq!(poll(&cluster, &fixed), 304);
         assert_readers_notice(&cluster, &lost);
         lost = fixed;
     }
-    run(&cluster, "cluster finalize --yes --skip-backup");
-    assert_eq!(poll(&cluster, &set(&cluster, "unique")), 304);
 }
 
 fn revision(entry: &Value) -> u64 {

@@ -47,7 +47,9 @@ fn each_restore_leaves_one_record_and_warns_about_the_target() {
 }
 
 #[test]
-fn older_backup_gets_a_record_that_its_release_can_read() {
-    let cluster = super::finalize::upgraded(&["off"]);
-    assert_contains(&audit(&cluster, "admin.backup"), "restored from cluster");
+fn old_backup_leaves_the_same_record() {
+    let mut cluster = Cluster::new(1);
+    assert_eq!(restore(&super::recorded::backup(2), &cluster.nodes[0]).0, Some(0));
+    cluster.serve();
+    assert_eq!(audit(&cluster, "cluster.restore").matches("restored from cluster").count(), 1);
 }

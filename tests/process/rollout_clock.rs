@@ -10,9 +10,6 @@ fn fast_clock_on_the_leader_does_not_shorten_steps() {
     let clock = Clock::of(&mut cluster.nodes[0]);
     cluster.serve();
     let node = &cluster.nodes[0];
-    wait_until("the latest format", || {
-        node.cluster().is_some_and(|status| status["upgrade"]["state"] == "finalized")
-    });
     clock.set_days_ahead(1);
     wait_until("the clock skew", || node.metric("llm_config_clock_ahead_seconds") > Some(0.0));
     node.request_with_retry("POST", "/api/v1/cluster/transfer-leader", r#"{"to": 1}"#);

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use llm_config_tests::{
@@ -12,7 +11,6 @@ use llm_config_tests::{
 use serde_json::json;
 
 use super::auto_join::{bootstrap, file, wait_for_voters, waiting_nodes};
-use super::data_dirs::{FIXTURES, copy_dir};
 use super::target_size::wait_for_state;
 
 /// Creates nodes that stop as they do by default, without waiting for the quorum.
@@ -169,33 +167,6 @@ fn dead_standby_is_evicted_and_joins_again() {
     });
     cluster.nodes[1].start();
     wait_for_state(&cluster.nodes[0], 102, "standby");
-}
-
-#[test]
-fn votes_move_only_after_finalization() {
-    let mut released = Cluster::new(1);
-    copy_dir(&Path::new(FIXTURES).join("format-7/data"), &released.nodes[0].data_dir);
-    released.serve();
-    let mut cluster = machines(2, &[]);
-    let backup = file(&cluster, "backup");
-    super::backup::create(&released, &backup);
-    start(&mut cluster, 1, &["--from", backup.to_str().unwrap()]);
-    wait_until("format 7 stores the target", || {
-        !cluster.nodes[0].data_dir.join("initial-target").exists()
-    });
-    cluster.nodes[0].stop();
-    assert_eq!(voters(&cluster.nodes[1]), [1]);
-
-    cluster.nodes[0].serve();
-    wait_until("the upgrade is finalized", || {
-        output(&cluster, "cluster finalize --yes").contains(", finalized")
-    });
-    // The standby is ready again once the leader has marked it.
-    cluster.nodes[1].stop();
-    wait_for_state(&cluster.nodes[0], 2, "unavailable");
-    cluster.nodes[1].serve();
-    cluster.nodes[0].stop();
-    wait_for_votes(&cluster.nodes[1], &[2]);
 }
 
 #[test]

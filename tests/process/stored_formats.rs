@@ -92,6 +92,20 @@ fn accept_restarted_counts(current: &mut Value, released: &Value) {
     }
 }
 
+/// Returns a recorded response as it must be today. In the fixtures, `ben` approved proposal `k3f9q2`
+/// through a group that is named after a role. That group has no binding, so the approval has lapsed.
+fn with_lapsed_approval(path: &str, recorded: &Value) -> Value {
+    let mut expected = recorded.clone();
+    if path == "/api/v1/changes/test" {
+        let proposal = &mut expected[1]["items"][0];
+        has(proposal, json!({"id": "k3f9q2", "waits_for": []}));
+        has(&proposal["approvals"][0], json!({"name": "ben", "lapsed": false}));
+        proposal["approvals"][0]["lapsed"] = json!(true);
+        proposal["waits_for"] = json!(["1 approval"]);
+    }
+    expected
+}
+
 #[test]
 fn opens_data_directories_from_all_releases() {
     for fixture in fixtures() {
@@ -100,11 +114,12 @@ fn opens_data_directories_from_all_releases() {
         let cluster = node.cluster().unwrap();
         assert_eq!(cluster["cluster_id"], expected["cluster_id"], "{}", fixture.display());
         for (path, response) in expected["answers"].as_object().unwrap() {
+            let response = with_lapsed_approval(path, response);
             let reply = node.get(path).unwrap();
             let mut current = reply.json();
             remove_added_fields(&mut current, &response[1]);
             accept_restarted_counts(&mut current, &response[1]);
-            assert_eq!(&json!([reply.status, current]), response, "{path}");
+            assert_eq!(json!([reply.status, current]), response, "{path}");
         }
         // Version numbers continue after the delete, and the history is complete.
         let put_reply = node.put("gone", "\"back\"").unwrap();
@@ -119,8 +134,6 @@ fn opens_data_directories_from_all_releases() {
             history["items"].as_array().unwrap().iter().map(|v| &v["version"]).collect();
         assert_eq!(versions, [&json!(3), &json!(2), &json!(1)]);
         node.stop();
-        // All members now run the current release, so the next restart upgrades the directory
-        // format.
         node.serve();
         assert!(fs::read_to_string(node.data_dir.join("identity")).unwrap().contains("format=2"));
         assert_eq!(node.get("/api/v1/configs/test/gone").unwrap().json()["value"], json!("back"));

@@ -146,17 +146,13 @@ fn demoted_standby_is_never_promoted() {
 }
 
 #[test]
-fn target_applies_to_older_backup_before_finalization() {
+fn target_applies_to_old_backup() {
     let mut cluster = waiting_nodes(2);
-    let backup = file(&cluster, "backup");
-    super::backup::create(&super::finalize::upgraded(&["off"]), &backup);
+    let backup = super::recorded::backup(6);
     let output = start(&mut cluster, 2, &["--voters=1", "--from", backup.to_str().unwrap()]);
     assert_contains(&output, "restored the backup of revision ");
-    assert_contains(&output, "cluster finalize");
     wait_for_state(&cluster.nodes[0], 2, "standby");
     assert_eq!(cluster.nodes[1].cluster().unwrap()["target_voters"], 1);
-    assert_contains(&finish(cluster.cli().args(["cluster", "resize", "2"])).2, "finalize");
-    run(&cluster, "cluster finalize --yes", 0);
     wait_until("the target is stored", || {
         run(&cluster, "audit list --output json", 0).contains("target size 1")
     });

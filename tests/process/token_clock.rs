@@ -15,6 +15,7 @@ use llm_config_tests::{
 };
 
 const ROOT: &str = "root-token-for-the-clock-tests-0123456789";
+const BINDING: &str = "/api/v1/auth/bindings/readers";
 const WHOAMI: &str = "/api/v1/auth/whoami";
 
 #[test]
@@ -102,10 +103,10 @@ fn start_cluster(issuer: &Issuer) -> (Cluster, Clock) {
     }
     let clock = Clock::of(&mut cluster.nodes[0]);
     cluster.serve();
+    let binding = json!({"group": "readers", "roles": ["viewer"]});
+    as_root(&cluster.nodes[0], "PUT", BINDING, Some(binding));
     for node in &cluster.nodes {
-        wait_until("the cluster supports sessions", || {
-            as_root(node, "GET", "/api/v1/cluster", None)["upgrade"]["state"] == "finalized"
-        });
+        as_root(node, "GET", BINDING, None);
     }
     (cluster, clock)
 }
@@ -228,7 +229,7 @@ impl Issuer {
     fn jwt(&self, lifetime_seconds: i64, nonce: &str) -> String {
         let now_s = Timestamp::now().as_second();
         let claims = json!({
-            "iss": self.url, "aud": "console", "sub": "ada", "roles": ["viewer"], "nonce": nonce,
+            "iss": self.url, "aud": "console", "sub": "ada", "roles": ["readers"], "nonce": nonce,
             "nbf": now_s - 300, "exp": now_s + lifetime_seconds,
         });
         let parts = [json!({"alg": "EdDSA", "kid": "a"}), claims];

@@ -1,5 +1,7 @@
 """Upgrades three nodes, one at a time, while the released CLI and SDKs write, watch and report."""
 
+import json
+import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,8 +13,8 @@ from company import EDITOR, REJECTED, VIEWER, Company
 from issuer import issuer_options, jwt
 from launcher import ROOT, Cluster, Node, private_file, until
 from load import Load
-from released import CURRENT, Application, applications, released_cluster
-from rolling import VARIABLES, active_format, check_states_match, restart
+from released import CURRENT, RELEASED, Application, applications, released_cluster
+from rolling import VARIABLES, active_format, check_states_match, metrics, restart
 
 RECORDED = ROOT / "tests/recorded"
 RELEASED_FORMAT = 9
@@ -48,17 +50,51 @@ def provision(company: Company) -> dict[str, tuple[int, int, int]]:
     return {jwt("ada", "Team"): EDITOR, jwt("ben", "staff"): VIEWER, jwt("eve", "staff"): REJECTED}
 
 
-def upgrade_with_crash(cluster: Cluster, stored_format: int) -> Node:
-    """Upgrades a follower, activates format 9, and kills the leader. Returns that follower."""
+def check_subject_tokens(company: Company) -> None:
+    """Checks that an upgraded cluster honors, lists and revokes Ben's subject token, but creates no other."""
+
+    def tokens() -> dict[str, str | None]:
+        listed = json.loads(company.run("token list --output json", binary=CURRENT.cli))
+        return {token["name"]: token.get("subject") for token in listed}
+
+    before = tokens()
+    assert before["ben"] == "ben@example.com"
+    for build in (RELEASED, CURRENT):
+        result = company.attempt("token create eve --subject eve@example.com --role viewer", binary=build.cli)
+        assert result.returncode != 0, build.name
+        assert "binding create --user" in result.stderr, result.stderr
+    company.check_access({jwt("ben", "staff"): VIEWER, jwt("eve", "staff"): REJECTED})
+    assert tokens() == before
+
+    company.run("token revoke ben", binary=CURRENT.cli)
+    company.check_access({jwt("ben", "staff"): REJECTED})
+
+
+def upgrade_with_crashes(cluster: Cluster, stored_format: int) -> Node:
+    """Upgrades a follower, and kills it and then the leader while it activates format 9. Returns that follower.
+
+    The third node is frozen, so it still has the old format when the leader dies.
+    """
     leader = cluster.leader()
-    upgraded = next(node for node in cluster.nodes if node is not leader)
-    assert active_format(leader) == stored_format
-    restart(upgraded, CURRENT.server)
-    finalize = "cluster finalize --yes --skip-backup"
-    until(lambda: Company(cluster).attempt(finalize).returncode == 0, "the finalization")
+    upgraded, frozen = (node for node in cluster.nodes if node is not leader)
+    assert upgraded.stop() == 0
+    assert {active_format(leader), active_format(frozen)} == {stored_format}
+    frozen.send(signal.SIGSTOP)
+
+    def start_until_it_can_propose() -> None:
+        upgraded.start()
+        until(lambda: metrics(upgraded, "llm_config_raft_has_leader") == [1], "the upgraded node has a leader")
+
+    upgraded.command[0] = str(CURRENT.server)
+    start_until_it_can_propose()
+    upgraded.kill()
+    start_until_it_can_propose()
+    until(lambda: active_format(leader) == RELEASED_FORMAT, "the activation without the frozen node")
     leader.kill()
+    frozen.send(signal.SIGCONT)
+
+    until(lambda: active_format(upgraded) == active_format(frozen) == RELEASED_FORMAT, "the survivors' activation")
     cluster.start()
-    until(lambda: all(active_format(node) == RELEASED_FORMAT for node in cluster.nodes), "format 9 on every node")
     return upgraded
 
 
@@ -127,7 +163,7 @@ def test_upgrade_under_load_loses_nothing(stored_format: int, released_sdks: Pat
                 if stored_format == RELEASED_FORMAT:
                     guards.start()
                     check_service()
-                first = upgrade_with_crash(cluster, stored_format)
+                first = upgrade_with_crashes(cluster, stored_format)
                 if stored_format < RELEASED_FORMAT:
                     guards.start()
                 check_service()
@@ -146,5 +182,6 @@ def test_upgrade_under_load_loses_nothing(stored_format: int, released_sdks: Pat
                     ("new", 1)
                 }
 
+        check_subject_tokens(company)
         check_states_match(cluster, first)
         company.run("audit verify", binary=CURRENT.cli)

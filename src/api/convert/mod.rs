@@ -176,7 +176,7 @@ pub(crate) fn diff(result: DiffAnswer) -> v1::DiffResponse {
 }
 
 /// Returns whether the client resolves entries itself, and fetches an overridden value when it
-/// needs one. This is a header, because older nodes reject unknown parameters.
+/// needs one.
 pub(crate) fn tracks_overridden(headers: &http::HeaderMap) -> bool {
     headers.get("x-config-overridden").is_some_and(|value| value == "true")
 }

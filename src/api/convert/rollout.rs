@@ -18,24 +18,29 @@ pub(crate) fn start_request(message: v1::StartRolloutRequest) -> StartRolloutReq
         every_seconds: message.every_seconds,
         bake_seconds: message.bake_seconds,
         abort_on: message.abort_on.into_iter().map(labels).collect(),
-        users: Vec::new(),
-        guarded: false,
-        details: Details::default(),
+        users: message.users,
+        guarded: message.guarded,
+        details: Details { description: message.description, tags: message.tags },
         comment: message.comment,
         propose: message.propose,
         idempotency_key: non_empty(message.idempotency_key),
     }
 }
 
-pub(crate) fn detailed_start_request(
-    message: v1::StartRolloutWithDetailsRequest,
+pub(crate) fn planned_start_request(
+    message: v1::plan_request::StartRollout,
 ) -> StartRolloutRequest {
-    let details = Details { description: message.description, tags: message.tags };
-    StartRolloutRequest {
-        details,
-        users: message.users,
-        ..start_request(message.rollout.unwrap_or_default())
+    let mut rollout = message.rollout.unwrap_or_default();
+    if !message.description.is_empty() {
+        rollout.description = message.description;
     }
+    if !message.tags.is_empty() {
+        rollout.tags = message.tags;
+    }
+    if !message.users.is_empty() {
+        rollout.users = message.users;
+    }
+    start_request(rollout)
 }
 
 pub(crate) fn update_request(message: v1::UpdateRolloutRequest) -> UpdateRolloutRequest {
@@ -45,7 +50,7 @@ pub(crate) fn update_request(message: v1::UpdateRolloutRequest) -> UpdateRollout
         expected_version: message.expected_version,
         percent: message.percent,
         force: message.force,
-        ignored_tokens: Vec::new(),
+        ignored_tokens: message.ignored_tokens,
         comment: message.comment,
         propose: message.propose,
         idempotency_key: non_empty(message.idempotency_key),

@@ -16,16 +16,16 @@ use crate::convert::cluster::backup;
 
 type Chunks = BoxStream<'static, Result<v1::CreateBackupResponse, Status>>;
 
-impl Handlers {
-    async fn backup_chunks(
-        &self,
-        request: Request<v1::CreateBackupRequest>,
-        download: Download,
-    ) -> Reply<Chunks> {
+#[tonic::async_trait]
+impl BackupService for Handlers {
+    type CreateStream = Chunks;
+
+    async fn create(&self, request: Request<v1::CreateBackupRequest>) -> Reply<Self::CreateStream> {
         let (context, message) = self.open(request)?;
         let default = Consistency::Linearizable;
         let consistency = options::consistency("consistency", message.consistency, default);
         let consistency = self.ok(consistency)?;
+        let download = if message.will_confirm { Download::Confirmed } else { Download::Plain };
         let stream = self.ok(self.0.download_backup(&context, consistency, download).await)?;
         let handlers = self.clone();
         let chunks = stream.chunks.into_stream().map(move |chunk| match chunk {
@@ -33,15 +33,6 @@ impl Handlers {
             Err(error) => Err(handlers.to_status(error)),
         });
         Ok(read(chunks.boxed(), stream.manifest.revision))
-    }
-}
-
-#[tonic::async_trait]
-impl BackupService for Handlers {
-    type CreateStream = Chunks;
-
-    async fn create(&self, request: Request<v1::CreateBackupRequest>) -> Reply<Self::CreateStream> {
-        self.backup_chunks(request, Download::Plain).await
     }
 
     async fn list(
@@ -68,18 +59,12 @@ impl BackupService for Handlers {
 
 #[tonic::async_trait]
 impl BackupCopyService for Handlers {
-    type StreamBackupStream = Chunks;
-
     async fn get_backup_state(
         &self,
         request: Request<v1::GetBackupStateRequest>,
     ) -> Reply<v1::BackupState> {
         let (context, message) = self.open(request)?;
         self.ok(self.0.backup_state(&context, message.is_frequent).await).map(Response::new)
-    }
-
-    async fn stream_backup(&self, request: Request<v1::CreateBackupRequest>) -> Reply<Chunks> {
-        self.backup_chunks(request, Download::Confirmed).await
     }
 
     async fn confirm_backup(

@@ -21,6 +21,7 @@ use llm_config_service::{Admitted, AuthRequest, Denied, Service};
 use tokio::time::timeout_at;
 use tonic::body::Body as TonicBody;
 
+use super::paths::{self, PathKind};
 use super::{REQUEST_BYTES_MAX, error, nested_messages};
 use crate::request_id::RequestId;
 
@@ -53,6 +54,7 @@ pub(super) fn is_watch(path: &str) -> bool {
 pub(super) async fn admit<B>(
     service: &Service,
     parts: &Parts,
+    path_kind: PathKind,
     body: B,
     id: &RequestId,
 ) -> Result<AdmittedCall, Denied>
@@ -73,9 +75,31 @@ where
         Err(_) => Err(ServiceError::invalid("message", "read timed out")),
     };
     let message = read.map_err(denied(rate_limit))?;
-    let request = message.get(PREFIX_BYTES..).unwrap_or_default();
-    nested_messages::check(parts.uri.path(), request).map_err(denied(rate_limit))?;
+    let message = prepare(parts.uri.path(), path_kind, message).map_err(denied(rate_limit))?;
     Ok(AdmittedCall { caller, message, permit, rate_limit })
+}
+
+/// Checks a message before it is decoded, and returns the message for the handler.
+fn prepare(path: &str, path_kind: PathKind, message: Bytes) -> Result<Bytes> {
+    if let PathKind::Removed { replacement } = path_kind {
+        return Err(paths::removed(path, replacement));
+    }
+    let Some(request) = without_prefix(&message) else { return Ok(message) };
+    if path_kind == PathKind::NestedLeave {
+        return paths::flatten_leave(request);
+    }
+    nested_messages::check(path, path_kind, request)?;
+    Ok(message)
+}
+
+/// Returns `None` if the message is compressed, incomplete or too large. The codec rejects those.
+fn without_prefix(message: &[u8]) -> Option<&[u8]> {
+    let (&[is_compressed, a, b, c, d], rest) = message.split_first_chunk::<PREFIX_BYTES>()?;
+    let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()?;
+    if is_compressed != 0 || length > REQUEST_BYTES_MAX {
+        return None;
+    }
+    rest.get(..length)
 }
 
 async fn authenticate(

@@ -12,9 +12,6 @@ use super::large_response::LargeResponse;
 use super::metadata::leader_address;
 use super::{REVISION, error, options};
 
-/// Sent as metadata because adding a message field would break code that constructs the generated
-/// structs.
-const FORCE: &str = "x-config-force";
 /// The reason for bypassing an approval policy. Only binary metadata can contain UTF-8.
 const BYPASS: &str = "x-config-bypass-bin";
 
@@ -31,12 +28,11 @@ impl Handlers {
             );
         };
         let context = self.0.context(caller.clone(), options::timeout(request.metadata()));
-        let force = request.metadata().get(FORCE).is_some_and(|value| value == "true");
         let reason = request.metadata().get_bin(BYPASS);
         let clearance =
             reason.map(|reason| Clearance::bypass(&reason.to_bytes().unwrap_or_default()));
         let clearance = self.ok(clearance.transpose().map_err(Into::into))?;
-        Ok((Context { force, clearance, ..context }, request.into_inner()))
+        Ok((Context { clearance, ..context }, request.into_inner()))
     }
 
     pub(super) fn ok<T>(&self, result: Result<T>) -> Result<T, Status> {

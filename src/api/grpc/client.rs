@@ -16,11 +16,8 @@ impl ReportService for Handlers {
         &self,
         request: Request<v1::ReportProblemsRequest>,
     ) -> Reply<v1::ReportResponse> {
-        let with_defaults = |problems| {
-            let mut status = v1::ReportStatusRequest::default();
-            status.problems = Some(problems);
-            status
-        };
+        let with_defaults =
+            |problems| v1::ReportStatusRequest { problems: Some(problems), ..Default::default() };
         self.report_status(request.map(with_defaults)).await
     }
 
@@ -74,21 +71,9 @@ impl ClientService for Handlers {
     }
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Reply<v1::LeaveResponse> {
-        let with_defaults = |request| {
-            let mut extended = v1::LeaveWithOptionsRequest::default();
-            extended.request = Some(request);
-            extended
-        };
-        self.leave_with_options(request.map(with_defaults)).await
-    }
-
-    async fn leave_with_options(
-        &self,
-        request: Request<v1::LeaveWithOptionsRequest>,
-    ) -> Reply<v1::LeaveResponse> {
         let (context, message) = self.open(request)?;
         let context = Context { sequence: message.sequence, ..context };
-        self.0.leave(&context, &message.request.unwrap_or_default().id).await;
+        self.0.leave(&context, &message.id).await;
         Ok(Response::new(v1::LeaveResponse {}))
     }
 

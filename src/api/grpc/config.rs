@@ -25,8 +25,7 @@ use super::options;
 use crate::convert;
 use crate::shared_body::{Encoder, encoding_error};
 
-/// Requests brief watch events. Sent as metadata because adding a message field would break code
-/// that constructs the generated struct.
+/// Requests brief watch events.
 const BRIEF: &str = "x-config-brief";
 
 impl Handlers {

@@ -27,6 +27,7 @@ use super::bounds::{self, AdmittedCall};
 use super::call::Handlers;
 use super::large_response::LargeResponse;
 use super::metadata::ResponseMetadata;
+use super::paths::{self, PathKind};
 use super::{HealthReporter, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
@@ -129,16 +130,17 @@ fn reflection() -> Result<
 }
 
 impl Inner {
-    async fn handle<B>(&self, request: Request<B>) -> Answer
+    async fn handle<B>(&self, mut request: Request<B>) -> Answer
     where
         B: Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + Unpin + 'static,
     {
         let started_at = Instant::now();
         let id = RequestId::of(request.headers());
+        let path_kind = paths::normalize(request.uri_mut());
         let method = super::metadata::method(request.uri().path());
         let logged = self.service.request_log().start(Protocol::Grpc, method, id.text());
         let mut response = if bounds::is_bounded(request.uri().path()) {
-            self.handle_public(request, &id).await
+            self.handle_public(request, path_kind, &id).await
         } else {
             let request = request.map(TonicBody::new);
             guard_body(unwrap_infallible(self.fallback.clone().call(request).await), None, charge)
@@ -150,14 +152,19 @@ impl Inner {
 
     /// Runs admission control, reads the request message and dispatches the call to a public
     /// service.
-    async fn handle_public<B>(&self, request: Request<B>, id: &RequestId) -> Answer
+    async fn handle_public<B>(
+        &self,
+        request: Request<B>,
+        path_kind: PathKind,
+        id: &RequestId,
+    ) -> Answer
     where
         B: Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + Unpin,
     {
         let is_watch = bounds::is_watch(request.uri().path());
         let (mut parts, body) = request.into_parts();
         let AdmittedCall { caller, message, permit, rate_limit } =
-            match bounds::admit(&self.service, &parts, body, id).await {
+            match bounds::admit(&self.service, &parts, path_kind, body, id).await {
                 Ok(admitted) => admitted,
                 Err(denied) => return guard_body(bounds::deny(denied), None, charge),
             };

@@ -5,12 +5,11 @@ use llm_config_proto::v1::identity_service_server::IdentityService;
 use llm_config_service::auth::access::bearer;
 use llm_config_service::auth::bindings::{CreateBindingRequest, PutBindingRequest};
 use llm_config_service::auth::users::BlockRequest;
-use llm_config_service::{BlockedUser, CreateTokenRequest};
+use llm_config_service::{BlockedUser, Context};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply};
 use super::options::milliseconds;
-use super::security::{created, token_request};
 use crate::convert::security as convert;
 
 #[tonic::async_trait]
@@ -19,21 +18,10 @@ impl IdentityService for Handlers {
         &self,
         request: Request<v1::CreateBindingRequest>,
     ) -> Reply<v1::CreateBindingResponse> {
-        let wrap = |binding| v1::CreateWorkloadBindingRequest {
-            binding: Some(binding),
-            ..Default::default()
-        };
-        self.create_workload_binding(request.map(wrap)).await
-    }
-
-    async fn create_workload_binding(
-        &self,
-        request: Request<v1::CreateWorkloadBindingRequest>,
-    ) -> Reply<v1::CreateBindingResponse> {
-        let (context, v1::CreateWorkloadBindingRequest { binding, claims }) = self.open(request)?;
-        let message = binding.unwrap_or_default();
+        let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         let request = CreateBindingRequest {
-            claims: claims.into_iter().collect(),
+            claims: message.claims.into_iter().collect(),
             name: message.name,
             user: message.user,
             group: message.group,
@@ -56,6 +44,7 @@ impl IdentityService for Handlers {
         request: Request<v1::PutBindingRequest>,
     ) -> Reply<v1::PutBindingResponse> {
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         let expires_at_ms = message.expires_at.map(|time| milliseconds("expires_at", time));
         let binding = CreateBindingRequest {
             name: message.name,
@@ -99,6 +88,7 @@ impl IdentityService for Handlers {
         request: Request<v1::DeleteBindingRequest>,
     ) -> Reply<v1::DeleteBindingResponse> {
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         self.ok(self.0.delete_binding(&context, &message.name).await)?;
         Ok(Response::new(v1::DeleteBindingResponse {}))
     }
@@ -119,8 +109,9 @@ impl IdentityService for Handlers {
         &self,
         request: Request<v1::BlockUserRequest>,
     ) -> Reply<v1::BlockUserResponse> {
-        let (context, v1::BlockUserRequest { user, subject, issuer, reason }) =
+        let (context, v1::BlockUserRequest { user, subject, issuer, reason, force }) =
             self.open(request)?;
+        let context = Context { force, ..context };
         let request = BlockRequest { user, subject, issuer, reason };
         let BlockedUser { user, disabled_tokens, notes } =
             self.ok(self.0.block_user(&context, request).await)?;
@@ -142,18 +133,10 @@ impl IdentityService for Handlers {
     }
 
     async fn delete_user(&self, request: Request<v1::DeleteUserRequest>) -> Reply<v1::User> {
-        let (context, v1::DeleteUserRequest { user, issuer }) = self.open(request)?;
+        let (context, v1::DeleteUserRequest { user, issuer, force }) = self.open(request)?;
+        let context = Context { force, ..context };
         let request = BlockRequest { user, issuer, ..BlockRequest::default() };
         Ok(Response::new(convert::user(self.ok(self.0.delete_user(&context, request).await)?)))
-    }
-
-    async fn create_service_token(
-        &self,
-        request: Request<v1::CreateTokenRequest>,
-    ) -> Reply<v1::CreateTokenResponse> {
-        let (context, message) = self.open(request)?;
-        let request = CreateTokenRequest { service: true, ..token_request(message, None) };
-        Ok(created(self.ok(self.0.create_token(&context, request).await)?))
     }
 
     async fn get_token_suspension(
@@ -169,6 +152,7 @@ impl IdentityService for Handlers {
         request: Request<v1::SetTokenSuspensionRequest>,
     ) -> Reply<v1::TokenSuspension> {
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         let status = self.ok(self.0.set_token_suspension(&context, message.after_seconds).await)?;
         Ok(Response::new(convert::suspension(status)))
     }

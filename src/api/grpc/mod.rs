@@ -20,6 +20,7 @@ mod metadata;
 mod nested_messages;
 mod off_site;
 mod options;
+mod paths;
 mod plan;
 mod policy;
 mod rollout;

@@ -78,8 +78,7 @@ pub(super) fn watch_batch(mut batch: WatchBatch, is_brief: bool) -> v1::WatchRes
     v1::WatchResponse {
         revision: batch.revision,
         events: changes.into_iter().map(|change| event(&batch, change, is_brief)).collect(),
-        // One flag has both meanings, because a new field would break Rust programs that
-        // construct this message.
+        // One flag has both meanings, because the 0.6 SDK reads both from it.
         report: batch.report || batch.members_changed,
     }
 }

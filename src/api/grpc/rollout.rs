@@ -7,9 +7,7 @@ use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
 use super::options;
-use crate::convert::rollout::{
-    detailed_start_request, response, rollout, start_request, update_request,
-};
+use crate::convert::rollout::{response, rollout, start_request, update_request};
 use crate::convert::target;
 
 type Update = Request<v1::UpdateRolloutRequest>;
@@ -23,25 +21,6 @@ impl RolloutService for Handlers {
         let (context, message) = self.open(request)?;
         let result = self.0.start_rollout(&context, start_request(message)).await;
         Ok(Response::new(response(self.ok(result)?)))
-    }
-
-    async fn start_rollout_with_details(
-        &self,
-        request: Request<v1::StartRolloutWithDetailsRequest>,
-    ) -> Reply<v1::RolloutResponse> {
-        let (context, message) = self.open(request)?;
-        let request = detailed_start_request(message);
-        Ok(Response::new(response(self.ok(self.0.start_rollout(&context, request).await)?)))
-    }
-
-    async fn start_rollout_with_options(
-        &self,
-        request: Request<v1::StartRolloutWithOptionsRequest>,
-    ) -> Reply<v1::RolloutResponse> {
-        let (context, message) = self.open(request)?;
-        let mut request = detailed_start_request(message.request.unwrap_or_default());
-        request.guarded = message.guarded;
-        Ok(Response::new(response(self.ok(self.0.start_rollout(&context, request).await)?)))
     }
 
     async fn get_rollout(&self, request: Request<v1::GetRolloutRequest>) -> Reply<v1::Rollout> {
@@ -76,17 +55,6 @@ impl RolloutService for Handlers {
 
     async fn resume_rollout(&self, request: Update) -> Reply<v1::RolloutResponse> {
         update(self, RolloutAction::Resume, request).await
-    }
-
-    async fn resume_rollout_with_options(
-        &self,
-        request: Request<v1::ResumeRolloutWithOptionsRequest>,
-    ) -> Reply<v1::RolloutResponse> {
-        let (context, message) = self.open(request)?;
-        let mut request = update_request(message.request.unwrap_or_default());
-        request.ignored_tokens = message.ignored_tokens;
-        let result = self.0.update_rollout(&context, RolloutAction::Resume, request).await;
-        Ok(Response::new(response(self.ok(result)?)))
     }
 
     async fn promote_rollout(&self, request: Update) -> Reply<v1::RolloutResponse> {

@@ -5,7 +5,7 @@ use llm_config_proto::v1;
 use llm_config_proto::v1::security_service_server::SecurityService;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    AuditRequest, CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest, Rotation,
+    AuditRequest, Context, CreateTokenRequest, GrantRequest, PutRoleRequest, Rotation,
 };
 use tonic::{Request, Response};
 
@@ -20,37 +20,28 @@ impl SecurityService for Handlers {
         request: Request<v1::CreateTokenRequest>,
     ) -> Reply<v1::CreateTokenResponse> {
         let (context, message) = self.open(request)?;
-        let new_token = self.0.create_token(&context, token_request(message, None)).await;
-        Ok(created(self.ok(new_token)?))
-    }
-
-    async fn create_subject_token(
-        &self,
-        request: Request<v1::CreateSubjectTokenRequest>,
-    ) -> Reply<v1::CreateTokenResponse> {
-        let (context, message) = self.open(request)?;
-        let token = self.ok(required("token", message.token))?;
-        let request = token_request(token, Some(message.subject));
-        Ok(created(self.ok(self.0.create_token(&context, request).await)?))
+        let new_token = self.ok(self.0.create_token(&context, token_request(message)).await)?;
+        Ok(Response::new(v1::CreateTokenResponse {
+            info: Some(convert::token(new_token.token)),
+            token: new_token.text.unwrap_or_default(),
+        }))
     }
 
     async fn list_tokens(
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Reply<v1::ListTokensResponse> {
-        let (context, _) = self.open(request)?;
-        let list = self.ok(self.0.tokens(&context).await)?;
-        let items = list.into_iter().map(convert::token).collect();
-        Ok(Response::new(v1::ListTokensResponse { items }))
-    }
-
-    async fn list_token_page(&self, request: Request<v1::NamePageRequest>) -> Reply<v1::TokenPage> {
         let (context, message) = self.open(request)?;
+        if message == v1::ListTokensRequest::default() {
+            let list = self.ok(self.0.tokens(&context).await)?;
+            let items = list.into_iter().map(convert::token).collect();
+            return Ok(Response::new(v1::ListTokensResponse { items, ..Default::default() }));
+        }
         let page = self.ok(options::page(message.limit, message.cursor, None))?;
         let page = self.ok(self.0.token_page(&context, &message.prefix, page).await)?;
         let items = page.items.into_iter().map(convert::token).collect();
         let next_cursor = page.next_cursor.unwrap_or_default();
-        Ok(Response::new(v1::TokenPage { items, next_cursor, revision: page.revision }))
+        Ok(Response::new(v1::ListTokensResponse { items, next_cursor, revision: page.revision }))
     }
 
     async fn revoke_token(
@@ -58,12 +49,14 @@ impl SecurityService for Handlers {
         request: Request<v1::RevokeTokenRequest>,
     ) -> Reply<v1::RevokeTokenResponse> {
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         self.ok(self.0.revoke_token(&context, &message.id).await)?;
         Ok(Response::new(v1::RevokeTokenResponse {}))
     }
 
     async fn put_role(&self, request: Request<v1::PutRoleRequest>) -> Reply<v1::PutRoleResponse> {
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         let new_role = self.ok(required("role", message.role))?;
         let request = PutRoleRequest {
             name: new_role.name,
@@ -84,19 +77,17 @@ impl SecurityService for Handlers {
         &self,
         request: Request<v1::ListRolesRequest>,
     ) -> Reply<v1::ListRolesResponse> {
-        let (context, _) = self.open(request)?;
-        let list = self.ok(self.0.roles(&context).await)?;
-        let items = list.into_iter().map(convert::role).collect();
-        Ok(Response::new(v1::ListRolesResponse { items }))
-    }
-
-    async fn list_role_page(&self, request: Request<v1::NamePageRequest>) -> Reply<v1::RolePage> {
         let (context, message) = self.open(request)?;
+        if message == v1::ListRolesRequest::default() {
+            let list = self.ok(self.0.roles(&context).await)?;
+            let items = list.into_iter().map(convert::role).collect();
+            return Ok(Response::new(v1::ListRolesResponse { items, ..Default::default() }));
+        }
         let page = self.ok(options::page(message.limit, message.cursor, None))?;
         let page = self.ok(self.0.role_page(&context, &message.prefix, page).await)?;
         let items = page.items.into_iter().map(convert::role).collect();
         let next_cursor = page.next_cursor.unwrap_or_default();
-        Ok(Response::new(v1::RolePage { items, next_cursor, revision: page.revision }))
+        Ok(Response::new(v1::ListRolesResponse { items, next_cursor, revision: page.revision }))
     }
 
     async fn delete_role(
@@ -104,6 +95,7 @@ impl SecurityService for Handlers {
         request: Request<v1::DeleteRoleRequest>,
     ) -> Reply<v1::DeleteRoleResponse> {
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         self.ok(self.0.delete_role(&context, &message.name).await)?;
         Ok(Response::new(v1::DeleteRoleResponse {}))
     }
@@ -206,6 +198,7 @@ impl SecurityService for Handlers {
         let key = request.metadata().get("idempotency-key");
         let key = key.map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
         let (context, message) = self.open(request)?;
+        let context = Context { force: message.force, ..context };
         let rotation = self.ok(rotation(message.target))?;
         let namespace = non_empty(message.namespace);
         let keys = self.ok(self.0.rotate_keys_once(&context, rotation, namespace, key).await)?;
@@ -217,10 +210,7 @@ fn required<T>(field: &'static str, message: Option<T>) -> Result<T> {
     message.ok_or_else(|| ServiceError::invalid(field, "is required"))
 }
 
-pub(super) fn token_request(
-    message: v1::CreateTokenRequest,
-    subject: Option<String>,
-) -> CreateTokenRequest {
+fn token_request(message: v1::CreateTokenRequest) -> CreateTokenRequest {
     CreateTokenRequest {
         name: message.name,
         roles: message.roles,
@@ -228,16 +218,9 @@ pub(super) fn token_request(
         environments: message.environments,
         expires_in_seconds: message.expires_in_seconds,
         certificate: message.certificate,
-        subject,
-        service: false,
+        subject: None,
+        service: message.service,
     }
-}
-
-pub(super) fn created(new_token: CreatedToken) -> Response<v1::CreateTokenResponse> {
-    Response::new(v1::CreateTokenResponse {
-        info: Some(convert::token(new_token.token)),
-        token: new_token.text.unwrap_or_default(),
-    })
 }
 
 fn audit_request(message: v1::ListAuditRequest) -> Result<AuditRequest> {

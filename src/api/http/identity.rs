@@ -55,8 +55,7 @@ pub(super) struct BlockedUser {
 
 /// Create a role binding
 ///
-/// Callers can only grant permissions they already have. After an issuer's first binding, its groups
-/// no longer grant the roles that they are named after.
+/// Callers can only grant permissions they already have.
 #[utoipa::path(
     post, path = "/api/v1/auth/bindings", tag = "access", operation_id = "createBinding",
     params(Forceable),
@@ -185,8 +184,7 @@ impl PutBindingBody {
 /// Create or replace a role binding
 ///
 /// Replaces the whole binding without interrupting access. An unchanged binding has no effect. Callers
-/// can only grant permissions they already have. Changing who a binding applies to fails with
-/// `UPGRADE_PENDING` until an upgrade is finalized.
+/// can only grant permissions they already have.
 #[utoipa::path(
     put, path = "/api/v1/auth/bindings/{name}", tag = "access", operation_id = "putBinding",
     params(("name" = String, Path, description = "The binding name."), Forceable),

@@ -82,7 +82,6 @@ pub fn router<F: Frontend>(service: Service, browser: &Browser, pages: Router<Se
 
 async fn not_found(request: Request) -> Failure {
     let short_path: String = request.uri().path().chars().take(256).collect();
-    // Released SDKs match on "there is no path" to detect older servers.
     let what = format!(
         "there is no path {short_path}; encode '/' in a namespace or key as %2F (see /docs)"
     );

@@ -399,7 +399,6 @@ pub(super) fn parse_time(field: &'static str, text: &str) -> Result<u64> {
 fn unknown<A: ParameterSet>(name: &str) -> ServiceError {
     let short_name: String = name.chars().take(64).collect();
     let names: Vec<_> = A::PARAMS.iter().map(|param| param.name).collect();
-    // Released SDKs match on "is not a query parameter" to detect older servers.
     let reason = match names.as_slice() {
         [] => "is not a query parameter of this endpoint, which accepts no parameters".to_owned(),
         names => format!(

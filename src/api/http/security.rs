@@ -62,7 +62,7 @@ parameters! {
     OptionalPage: [PREFIX, LIMIT, CURSOR]
 }
 
-/// Returns `None` if the request has no parameters, because released clients expect the whole list.
+/// Returns `None` if the request has no parameters, which selects the whole list.
 fn requested_page(call: &Call<OptionalPage>) -> Result<Option<PageOptions>> {
     let (limit, cursor) = (call.query.number(LIMIT)?, call.query.get(CURSOR).map(str::to_owned));
     let is_paged = limit.is_some() || cursor.is_some() || call.query.get(PREFIX).is_some();

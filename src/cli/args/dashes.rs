@@ -31,7 +31,7 @@ impl Cli {
             Err(error) => error,
             cli => return cli,
         };
-        // In earlier releases, `-e` and `-o` were ordinary names and values.
+        // `-e` and `-o` can also be ordinary names and values.
         if let Ok(cli) = parse(Self::command().mut_args(|arg| arg.short(None))) {
             return Ok(cli);
         }

@@ -11,8 +11,7 @@ use super::units::age;
 pub(crate) enum Bindings {
     /// Grant roles to a user, a group or a workload.
     ///
-    /// Callers have the combined permissions of all their bindings. After an issuer's first binding,
-    /// its groups no longer grant the roles that they are named after.
+    /// Callers have the combined permissions of all their bindings.
     Create(Box<CreateBinding>),
     /// Create or replace a role binding without interrupting access.
     ///

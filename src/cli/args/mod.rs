@@ -182,7 +182,6 @@ mod tests {
             "token create --role viewer",
             "token create web --app shop --env prod --role admin",
             "token create web --app shop --env prod --namespace other",
-            "token create web --app shop --env prod --subject ada",
             "token create web --app shop --environments prod,staging",
             "token create web --app * --env prod",
             "token create web --app /* --env prod",

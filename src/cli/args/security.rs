@@ -51,10 +51,10 @@ pub(crate) struct CreateToken {
     /// Create a service token that can read these namespaces and their children, and reveal their
     /// secrets, including inherited ones. Accepts a list of layers or a tenant pattern. Requires --env.
     #[arg(long, value_name = "NS[,NS…]", value_delimiter = ',', value_parser = app_namespace)]
-    #[arg(conflicts_with_all = ["roles", "namespaces", "environments", "subject"])]
+    #[arg(conflicts_with_all = ["roles", "namespaces", "environments"])]
     pub(crate) app: Vec<llm_config_domain::Namespace>,
     /// Role to assign. Can be repeated. Required unless you pass --app.
-    #[arg(long = "role", value_name = "ROLE", required_unless_present = "app")]
+    #[arg(long = "role", value_name = "ROLE", required_unless_present_any = ["app", "subject"])]
     pub(crate) roles: Vec<String>,
     /// Restrict the token to this namespace and its children. Can be repeated [default: all].
     #[arg(long = "namespace", value_name = "NS")]
@@ -70,13 +70,12 @@ pub(crate) struct CreateToken {
     /// Authenticate with a client certificate issued to this name instead of a bearer token.
     #[arg(long, value_name = "NAME")]
     pub(crate) certificate: Option<String>,
-    /// Grant the roles to this OpenID Connect user, such as ada@example.com, instead of issuing a
-    /// bearer token. Prefer `binding create --user`.
-    #[arg(long, value_name = "NAME", conflicts_with = "certificate")]
+    /// Always rejected. Use `binding create --user` instead.
+    #[arg(long, value_name = "NAME", hide = true)]
     pub(crate) subject: Option<String>,
     /// Create a token for an application or an automated check. It doesn't depend on your access,
     /// and its approvals never count as a person's.
-    #[arg(long, conflicts_with = "subject")]
+    #[arg(long)]
     pub(crate) service: bool,
 }
 

@@ -6,7 +6,7 @@ use llm_config_domain::app_access::{AppAccess, ROLE_PREFIX};
 use llm_config_domain::{Action, Environment, Grant, InvalidArgument, Namespace, Role, Scope};
 use uuid::Uuid;
 
-use crate::error::{Usage, needs_upgrade};
+use crate::error::Usage;
 use crate::session::pagination::{self, PAGE_LIMIT};
 use crate::session::{Session, permissions};
 
@@ -24,10 +24,7 @@ pub(super) async fn prepare(
     let environment = Environment::parse(&session.checked_environment().await?)?;
     let access = AppAccess::new(namespaces, environment)?;
 
-    // A server before 0.4 can't list roles by prefix. There is no fallback, because such a server
-    // would also let the token reveal overridden secrets.
-    let existing =
-        find_role(session, &access).await.map_err(|error| needs_upgrade(error, "--app"))?;
+    let existing = find_role(session, &access).await?;
     let caller = session.client.who_am_i(v1::WhoAmIRequest {}).await?;
     let is_allowed = |action: Action, namespace: &Namespace, environment: Environment| {
         permissions::allows(&caller, action.as_str(), namespace.as_str(), environment.as_str())
@@ -47,8 +44,8 @@ pub(super) async fn prepare(
 async fn find_role(session: &Session, access: &AppAccess) -> anyhow::Result<Option<String>> {
     let pages = pagination::all(async |cursor| {
         let prefix = ROLE_PREFIX.to_owned();
-        let request = v1::NamePageRequest { prefix, limit: PAGE_LIMIT, cursor };
-        let page = session.client.list_role_page(request).await?;
+        let request = v1::ListRolesRequest { prefix, limit: PAGE_LIMIT, cursor };
+        let page = session.client.list_roles(request).await?;
         Ok((page.items, page.next_cursor))
     });
     let roles: Vec<v1::Role> = pages.await?;
@@ -84,7 +81,7 @@ async fn create_role(session: &Session, access: &AppAccess) -> anyhow::Result<St
     });
     let grants = grants.collect();
     let role = v1::Role { name: name.clone(), description, grants, built_in: false };
-    session.client.put_role(v1::PutRoleRequest { role: Some(role) }).await?;
+    session.client.put_role(v1::PutRoleRequest { role: Some(role), force: false }).await?;
     say!("created role {name}");
     Ok(name)
 }

@@ -19,8 +19,7 @@ pub(crate) async fn run(session: &Session, command: Bindings) -> anyhow::Result<
         Bindings::Create(args) => create(session, *args).await,
         Bindings::Put(args) => put(session, *args).await,
         Bindings::Get { name } => {
-            let mut request = v1::GetBindingRequest::default();
-            request.name = name;
+            let request = v1::GetBindingRequest { name };
             print(session, Some(session.client.get_binding(request).await?), &[])
         }
         Bindings::List => {
@@ -29,8 +28,8 @@ pub(crate) async fn run(session: &Session, command: Bindings) -> anyhow::Result<
             session.output.print(&bindings, |bindings| bindings_table(bindings))
         }
         Bindings::Delete { name, force } => {
-            let request = v1::DeleteBindingRequest { name: name.clone() };
-            session.forced(force.force).delete_binding(request).await?;
+            let request = v1::DeleteBindingRequest { name: name.clone(), force: force.force };
+            session.client.delete_binding(request).await?;
             say!("deleted binding {name}");
             Ok(())
         }
@@ -48,31 +47,28 @@ async fn create(session: &Session, args: CreateBinding) -> anyhow::Result<()> {
         namespaces: args.binding.namespaces,
         environments: environments(session, args.binding.environments)?,
         expires_in_seconds: args.expires_in.map(|time| time.as_secs()),
+        claims: unique_claims(&args.binding.claims)?,
+        force: args.force.force,
     };
-    let client = session.forced(args.force.force);
-    let claims = unique_claims(&args.binding.claims)?;
-    let response = if claims.is_empty() {
-        client.create_binding(request).await?
-    } else {
-        let request = v1::CreateWorkloadBindingRequest { binding: Some(request), claims };
-        client.create_workload_binding(request).await?
-    };
+    let response = session.client.create_binding(request).await?;
     print(session, response.binding, &response.notes)
 }
 
 async fn put(session: &Session, args: PutBinding) -> anyhow::Result<()> {
-    let mut request = v1::PutBindingRequest::default();
-    request.name = args.binding.name;
-    request.user = args.binding.user;
-    request.group = args.binding.group;
-    request.workload = args.binding.workload;
-    request.claims = unique_claims(&args.binding.claims)?;
-    request.issuer = args.binding.issuer.issuer;
-    request.roles = args.binding.roles;
-    request.namespaces = args.binding.namespaces;
-    request.environments = environments(session, args.binding.environments)?;
-    request.expires_at = args.expires_at.map(Into::into);
-    let response = session.forced(args.force.force).put_binding(request).await?;
+    let request = v1::PutBindingRequest {
+        name: args.binding.name,
+        user: args.binding.user,
+        group: args.binding.group,
+        workload: args.binding.workload,
+        claims: unique_claims(&args.binding.claims)?,
+        issuer: args.binding.issuer.issuer,
+        roles: args.binding.roles,
+        namespaces: args.binding.namespaces,
+        environments: environments(session, args.binding.environments)?,
+        expires_at: args.expires_at.map(Into::into),
+        force: args.force.force,
+    };
+    let response = session.client.put_binding(request).await?;
     print(session, response.binding, &response.notes)
 }
 

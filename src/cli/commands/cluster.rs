@@ -175,18 +175,11 @@ pub(super) fn membership_notes(target: Option<u32>, members: &[MemberView]) -> V
 }
 
 async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
-    const OLDER_MEMBER: &str =
-        "cannot finalize the upgrade: a member runs an older release; see `llm-config status`";
     // Find the leader first, so that every request waits for the same backup.
     let members = session.client.status().await?.members;
     let upgrade = loop {
         let response = session.client.finalize_upgrade(v1::FinalizeUpgradeRequest { skip_backup });
-        let upgrade = match response.await {
-            Err(error) if error.rejection().is_some_and(|it| it.code == "UNIMPLEMENTED") => {
-                anyhow::bail!(OLDER_MEMBER)
-            }
-            result => UpgradeView::from(result?),
-        };
+        let upgrade = UpgradeView::from(response.await?);
         if upgrade.is_finalized() {
             break upgrade;
         }
@@ -194,7 +187,9 @@ async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
     // A leader that isn't upgraded yet doesn't know the new format, and reports its own as finalized.
     let is_older_leader = upgrade.supported_format < u32::from(llm_config_domain::COMMAND_FORMAT);
     if is_older_leader && has_newer_member(&members, upgrade.node_id) {
-        anyhow::bail!(OLDER_MEMBER);
+        anyhow::bail!(
+            "cannot finalize the upgrade: a member runs an older release; see `llm-config status`"
+        );
     }
     if let Some(name) = &upgrade.backup {
         say!(
@@ -262,14 +257,14 @@ mod tests {
     #[test]
     fn only_a_later_release_than_the_leaders_means_an_unfinished_upgrade() {
         for (leader, follower, expected) in [
-            ("0.5.0", "0.6.0", true),
+            ("0.7.0", "0.8.0", true),
             ("0.9.3", "0.10.0", true),
-            ("0.5.0", "0.5.0", false),
-            ("0.5.0", "0.5.1", false),
+            ("0.7.0", "0.7.0", false),
+            ("0.7.0", "0.7.1", false),
             // The follower was just restarted, and hasn't recorded its new version yet.
-            ("0.5.0", "0.4.0", false),
-            ("0.5.0", "unknown", false),
-            ("", "0.5.0", false),
+            ("0.7.0", "0.6.0", false),
+            ("0.7.0", "unknown", false),
+            ("", "0.7.0", false),
         ] {
             let member = |id, version: &str| v1::Member {
                 id,

@@ -196,7 +196,7 @@ async fn collect(session: &Session, interval: Duration) -> anyhow::Result<Archiv
     if reached.is_empty() {
         let mut errors = results().filter_map(|result| result.as_ref().err());
         let has_health = samples.iter().any(|(health, _)| health.is_some());
-        if let Some(error) = errors.find(|error| is_denied(error) || !has_health) {
+        if let Some(error) = errors.find(|error| error.rejection().is_some() || !has_health) {
             bail!(error.clone());
         }
     }
@@ -246,8 +246,4 @@ async fn collect(session: &Session, interval: Duration) -> anyhow::Result<Archiv
         Err(error) => archive.errors.push(format!("failed to list clients: {error}")),
     }
     Ok(archive)
-}
-
-fn is_denied(error: &Error) -> bool {
-    error.rejection().is_some_and(|rejection| rejection.code != "UNIMPLEMENTED")
 }

@@ -36,8 +36,11 @@ async fn namespace(session: &Session, args: Diff, from: String, to: String) -> a
         prune: true,
         ..Default::default()
     };
-    let request =
-        v1::PlanRequest { intent: Some(Intent::Promote(promote)), read: args.read.options() };
+    let request = v1::PlanRequest {
+        intent: Some(Intent::Promote(promote)),
+        read: args.read.options(),
+        ..Default::default()
+    };
     let mut plan = session.client.get_plan(request).await?;
     print_legend(session, &to, &from);
     // The other notices are about applying the plan.

@@ -1,6 +1,5 @@
 //! The `history` command, which lists an entry's versions or an environment's revisions.
 
-use anyhow::bail;
 use comfy_table::Table;
 use llm_config_api_types::Revision;
 use llm_config_client::v1;
@@ -72,8 +71,8 @@ async fn inherited(session: &Session, args: &History, versions: &[EntryView]) ->
     let mut inherited = Inherited::new();
     for entry in overrides {
         let intent = Some(Intent::Revision(entry.revision));
-        let request = v1::PlanRequest { intent, read: args.read.options() };
-        // The server may be too old, or the revision compacted. The table then shows the value.
+        let request = v1::PlanRequest { intent, read: args.read.options(), ..Default::default() };
+        // The revision may have been compacted. The table then shows the value.
         let Ok(plan) = session.client.get_plan(request).await else { break };
         let effect = plan.effects.iter().find(|effect| {
             effect.namespace == entry.namespace
@@ -106,7 +105,7 @@ async fn sources(session: &Session, args: &History, versions: &[EntryView]) -> S
         ..Default::default()
     };
     for _ in 0..SOURCE_PAGES {
-        // The server may be too old. The table is still useful without sources.
+        // The table is still useful without sources.
         let Ok(page) = session.client.list_revisions(request.clone()).await else { break };
         for item in page.items {
             if let Some(source) = item.sources.into_iter().find(|source| source.key == oldest.key) {
@@ -134,12 +133,7 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
     let (mut items, mut is_incomplete, mut has_more) = (Vec::new(), false, true);
     while has_more && items.len() < limit {
         request.limit = u32::try_from(limit - items.len()).unwrap_or(PAGE_LIMIT).min(PAGE_LIMIT);
-        let page = match session.client.list_revisions(request.clone()).await {
-            Err(error) if is_all && requires_namespace(&error) => bail!(
-                "this node can only list the history of one namespace; pass NS, or upgrade the cluster to 0.6"
-            ),
-            page => page?,
-        };
+        let page = session.client.list_revisions(request.clone()).await?;
         items.extend(page.items);
         is_incomplete |= page.incomplete;
         has_more = pagination::advance(&mut request.cursor, page.next_cursor)?;
@@ -172,13 +166,6 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
         rollouts::list::mention(session, &args.namespace, None, request.read).await;
     }
     Ok(())
-}
-
-/// Returns true if a node before 0.6 rejected the namespace `*`.
-fn requires_namespace(error: &llm_config_client::Error) -> bool {
-    error.rejection().is_some_and(|rejection| {
-        rejection.violations.iter().any(|violation| violation.path == "namespace")
-    })
 }
 
 /// Prints a history. If its table leaves out some edits, explains how to see them.

@@ -65,8 +65,9 @@ async fn rotate(session: &Session, args: RotateKeys) -> anyhow::Result<()> {
     let request = v1::RotateKeysRequest {
         target: target.into(),
         namespace: args.namespace.name().to_owned(),
+        force: args.force,
     };
-    let rotation = RotateView::from(session.forced(args.force).rotate_keys(request).await?);
+    let rotation = RotateView::from(session.client.rotate_keys(request).await?);
     session.output.print(&rotation, |rotation| {
         table(["KEYS CHANGED"], [rotation.keys], |keys| [keys.to_string()])
     })?;

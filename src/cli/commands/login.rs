@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use url::Url;
 use uuid::Uuid;
 
-use crate::error::{Usage, needs_upgrade};
+use crate::error::Usage;
 use crate::session::Session;
 use crate::session::global_options::variable;
 use crate::session::logins::Logins;
@@ -36,16 +36,7 @@ fn logins(session: &Session) -> Result<Logins, Usage> {
 
 pub(crate) async fn login(session: &Session, no_browser: bool) -> anyhow::Result<()> {
     let logins = logins(session)?;
-    let response = session.client.get_login_url(v1::GetLoginUrlRequest {}).await;
-    let response = match response {
-        // Older nodes ask for a token before they look up the method.
-        Err(error)
-            if error.rejection().is_some_and(|rejection| rejection.code == "UNAUTHENTICATED") =>
-        {
-            anyhow::bail!("this server version does not support `login`; upgrade the cluster")
-        }
-        response => response.map_err(|error| needs_upgrade(error.into(), "`login`"))?,
-    };
+    let response = session.client.get_login_url(v1::GetLoginUrlRequest {}).await?;
     let url = Url::parse(&response.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let mut url = url.context("the server returned an invalid login URL; check --console-url")?;
     let verifier = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());

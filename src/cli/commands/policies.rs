@@ -45,9 +45,7 @@ pub(crate) async fn run(session: &Session, command: Policies) -> anyhow::Result<
 }
 
 async fn forget_check(session: &Session, name: String) -> anyhow::Result<()> {
-    let mut request = v1::ForgetCheckRequest::default();
-    request.name.clone_from(&name);
-    session.client.forget_check(request).await?;
+    session.client.forget_check(v1::ForgetCheckRequest { name: name.clone() }).await?;
     say!(
         "{name} is now a check only under the policies that list it; see `llm-config policy list`"
     );

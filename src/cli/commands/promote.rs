@@ -1,6 +1,5 @@
 //! The `promote` command, which makes one environment serve the values of another.
 
-use llm_config_client::v1;
 use llm_config_client::v1::plan_request::{self, Intent};
 
 use crate::args::Promote;
@@ -15,11 +14,10 @@ pub(crate) async fn run(session: &Session, args: Promote) -> anyhow::Result<()> 
         keys: args.keys.into_iter().map(String::from).collect(),
         prefix: args.prefix.clone().unwrap_or_default(),
         prune: args.prune,
+        exclude: args.exclude,
+        accept_routine: args.accept_routine,
     });
-    let mut options = v1::PlanOptions::default();
-    options.exclude = args.exclude;
-    options.accept_routine = args.accept_routine;
-    let plan = plans::get_with(&session.client, intent.clone(), &options).await?;
+    let plan = plans::get(&session.client, intent.clone()).await?;
     if plan.writes.is_empty() && plan.notices.is_empty() && plan.unchanged == 0 {
         let prefix =
             args.prefix.map(|prefix| format!(" with the prefix {prefix:?}")).unwrap_or_default();
@@ -30,5 +28,5 @@ pub(crate) async fn run(session: &Session, args: Promote) -> anyhow::Result<()> 
     let is_left_to_approvers = args.apply.delivery.propose.why.is_some() && !args.accept_routine;
     let conflicts =
         if args.yes || is_left_to_approvers { Conflicts::Accept } else { Conflicts::Prompt };
-    plans::run(session, plan, intent, &options, conflicts, args.apply).await
+    plans::run(session, plan, intent, conflicts, args.apply).await
 }

@@ -1,6 +1,5 @@
 //! The `revert` command, which undoes a revision or returns an environment to an earlier point.
 
-use llm_config_client::v1;
 use llm_config_client::v1::plan_request::{self, Intent};
 
 use crate::args::Revert;
@@ -12,7 +11,7 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
     let namespace = args.namespace.clone().unwrap_or_default();
     let exclude = args.exclude;
     let keys = args.keys.into_iter().map(String::from).collect();
-    let intent = match args.revision {
+    let mut intent = match args.revision {
         Some(revision) => {
             Intent::Revert(plan_request::Revert { revision, namespace, keys, exclude })
         }
@@ -22,6 +21,7 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
             point: args.to,
             keys,
             exclude,
+            restore_rotated: false,
         }),
     };
     let result = plans::get(&session.client, intent.clone()).await;
@@ -36,14 +36,16 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
         hints::explain_no_match(session, namespace).await;
     }
     let mut plan = result?;
-    let mut options = v1::PlanOptions::default();
-    // Only the nodes that skip secrets have the option, so the plan tells whether to send it.
+    // A 0.6 node rejects a request with `restore_rotated`, so set it only if it changes the plan.
     let skips_secrets =
         plans::notices(&plan, "skipped").iter().any(|notice| notice.topic == "withdrawn");
-    if args.force && skips_secrets {
-        options.restore_rotated = true;
-        plan = plans::get_with(&session.client, intent.clone(), &options).await?;
+    if args.force
+        && skips_secrets
+        && let Intent::RevertTo(revert) = &mut intent
+    {
+        revert.restore_rotated = true;
+        plan = plans::get(&session.client, intent.clone()).await?;
     }
     let conflicts = if args.force { Conflicts::Accept } else { Conflicts::Reject };
-    plans::run(session, plan, intent, &options, conflicts, args.apply).await
+    plans::run(session, plan, intent, conflicts, args.apply).await
 }

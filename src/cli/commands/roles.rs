@@ -40,7 +40,7 @@ pub(crate) fn grant(grant: &GrantView) -> String {
 pub(crate) async fn run(session: &Session, command: Roles) -> anyhow::Result<()> {
     match command {
         Roles::List => {
-            let response = session.client.list_roles(v1::ListRolesRequest {}).await?;
+            let response = session.client.list_roles(v1::ListRolesRequest::default()).await?;
             let roles: Vec<RoleView> = views(response.items);
             session.output.print(&roles, |roles| roles_table(roles))
         }
@@ -52,21 +52,20 @@ pub(crate) async fn run(session: &Session, command: Roles) -> anyhow::Result<()>
                 let reason = "--env is not supported here; specify environments in --grant, such as read@team:prod";
                 return Err(Usage(reason.to_owned()).into());
             }
-            let client = session.forced(args.force.force);
+            let client = &session.client;
+            let force = args.force.force;
             let role = role(args)?;
             // The role may not exist yet.
             let old = client.get_role(v1::GetRoleRequest { name: role.name.clone() }).await.ok();
-            let new = client.put_role(v1::PutRoleRequest { role: Some(role) }).await?.role;
+            let new = client.put_role(v1::PutRoleRequest { role: Some(role), force }).await?.role;
             let roles = [old.and_then(|old| old.role), new.clone()];
             let [before, after] = roles.map(|role| role.unwrap_or_default().grants);
             warn_about_grants(before, &after);
             print(new, session.output)
         }
         Roles::Delete { name, force } => {
-            session
-                .forced(force.force)
-                .delete_role(v1::DeleteRoleRequest { name: name.clone() })
-                .await?;
+            let request = v1::DeleteRoleRequest { name: name.clone(), force: force.force };
+            session.client.delete_role(request).await?;
             say!("deleted role {name}");
             Ok(())
         }

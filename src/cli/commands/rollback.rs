@@ -6,11 +6,11 @@ use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, v1};
 use tokio::time::timeout;
 
-use crate::args::{Consistency, Rollback, Target};
+use crate::args::Rollback;
 use crate::commands::clients::{self, Written};
+use crate::commands::entries;
 use crate::commands::plans::{self, fallback, report};
-use crate::commands::{changes, entries};
-use crate::error::{Usage, is_unimplemented};
+use crate::error::Usage;
 use crate::output::view::EntryView;
 use crate::output::{effects, name, one_line};
 use crate::session::hints::{self, Lookup, NOTE_TIMEOUT};
@@ -20,7 +20,7 @@ const NO_EARLIER_VALUE: &str =
     "the entry had no value before its latest version; to undo that version, use `delete`";
 
 pub(crate) async fn run(session: &Session, args: Rollback) -> anyhow::Result<()> {
-    let mut request = v1::RollbackRequest {
+    let request = v1::RollbackRequest {
         namespace: args.target.namespace.clone(),
         key: args.target.key.clone(),
         environment: session.global.environment(),
@@ -37,13 +37,7 @@ pub(crate) async fn run(session: &Session, args: Rollback) -> anyhow::Result<()>
                     .to_owned()
             )
         );
-        if let Some(plan) = plan_undo(session, &request).await? {
-            return undo(session, request, plan, args).await;
-        }
-        say!("warning: this server version can't check whether the previous value was withdrawn");
-        let (version, current) = previous(session, &args.target).await?;
-        request.version = version;
-        request.expected_version = request.expected_version.or(current);
+        return undo(session, request, args).await;
     }
     if args.dry_run {
         return preview(session, request).await;
@@ -74,39 +68,23 @@ async fn warn_if_unvalidated(client: &Client, request: v1::RollbackRequest) -> a
     // With `reveal`, the plan would validate the secret again, and add an audit record.
     if allows("read") && !allows("reveal") {
         let request = v1::RollbackRequest { expected_version: None, ..request };
-        report::advice(&plans::get(client, intent(request)).await?, &["schema"]);
+        report::advice(&plans::get(client, intent(&request)).await?, &["schema"]);
     }
     Ok(())
 }
 
-fn undo_options() -> v1::PlanOptions {
-    let mut options = v1::PlanOptions::default();
-    options.previous = true;
-    options
-}
-
-/// Plans the undo of the entry's latest version. Returns `None` if the server is too old.
-async fn plan_undo(
-    session: &Session,
-    request: &v1::RollbackRequest,
-) -> anyhow::Result<Option<v1::Plan>> {
-    let result = plans::get_with(&session.client, intent(request.clone()), &undo_options()).await;
-    if result.as_ref().is_err_and(is_unimplemented) {
-        return Ok(None);
-    }
-    let plan =
-        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
-            .await?;
-    Ok(Some(plan))
-}
-
-/// Previews, proposes or applies the result of [`plan_undo`].
+/// Previews, proposes or applies the undo of the entry's latest version.
 async fn undo(
     session: &Session,
     request: v1::RollbackRequest,
-    plan: v1::Plan,
     args: Rollback,
 ) -> anyhow::Result<()> {
+    let intent =
+        Intent::Rollback(plan_request::Rollback { previous: true, ..plan_fields(&request) });
+    let result = plans::get(&session.client, intent.clone()).await;
+    let plan =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
+            .await?;
     let Some(planned) = first_write(&plan) else {
         // A plan omits the entries that the caller can't read. Reading the entry reports the denial.
         stored::get(&session.client, &(request.namespace, request.key, request.environment), None)
@@ -137,11 +115,11 @@ async fn undo(
     }
     let apply = v1::ApplyPlanRequest {
         fingerprint: plan.fingerprint.clone(),
-        comment: request.comment.clone(),
+        comment: request.comment,
         propose: args.propose.why,
-        ..plans::apply_request(intent(request))
+        ..plans::apply_request(intent)
     };
-    let applied = plans::apply_with(&session.client, apply, &undo_options()).await?;
+    let applied = session.client.apply_plan(apply).await?;
     if applied.proposal.is_some() {
         report::warnings(&plan);
         return plans::print_proposed(session, applied);
@@ -163,47 +141,24 @@ fn first_write(plan: &v1::Plan) -> Option<&v1::Entry> {
     plan.writes.first()?.after.as_ref()
 }
 
-/// Returns the version before the latest one, and the version that the entry must still have. Servers
-/// up to version 0.4 can't choose it.
-async fn previous(session: &Session, target: &Target) -> anyhow::Result<(u64, Option<u64>)> {
-    let (namespace, key) = (target.namespace.clone(), target.key.clone());
-    let (environment, read) =
-        (session.global.environment(), Some(Consistency::Linearizable.options()));
-    let request =
-        v1::HistoryRequest { namespace, key, environment, limit: 2, read, ..Default::default() };
-    let result = session.client.history(request).await;
-    let page =
-        hints::explain_missing(session, result, (&target.namespace, &target.key), Lookup::Write)
-            .await?;
-    match &page.items[..] {
-        [latest, previous] if !previous.deleted => {
-            Ok((previous.version, Some(if latest.deleted { 0 } else { latest.version })))
-        }
-        // The version number doesn't identify a new entry, because numbers jump after a restore.
-        [latest] if latest.deleted || latest.created_at != latest.updated_at => {
-            bail!(
-                "the entry's previous version is no longer retained; use `set` to change its value"
-            )
-        }
-        _ => bail!(NO_EARLIER_VALUE),
+fn plan_fields(request: &v1::RollbackRequest) -> plan_request::Rollback {
+    plan_request::Rollback {
+        namespace: request.namespace.clone(),
+        key: request.key.clone(),
+        environment: request.environment.clone(),
+        version: request.version,
+        expected_version: request.expected_version,
+        previous: false,
     }
 }
 
-fn intent(request: v1::RollbackRequest) -> Intent {
-    let v1::RollbackRequest { namespace, key, environment, version, expected_version, .. } =
-        request;
-    Intent::Rollback(plan_request::Rollback {
-        namespace,
-        key,
-        environment,
-        version,
-        expected_version,
-    })
+fn intent(request: &v1::RollbackRequest) -> Intent {
+    Intent::Rollback(plan_fields(request))
 }
 
 async fn preview(session: &Session, request: v1::RollbackRequest) -> anyhow::Result<()> {
     let client = &session.client;
-    let (plan, is_checked) = match plans::try_get(client, intent(request.clone())).await? {
+    let (plan, is_checked) = match plans::try_get(client, intent(&request)).await? {
         Some(plan) if !plan.writes.is_empty() => (plan, true),
         _ => {
             let op = Some(Op::Set(fallback::rollback(client, request).await?));
@@ -233,21 +188,11 @@ async fn propose(
 ) -> anyhow::Result<()> {
     let apply = v1::ApplyPlanRequest {
         comment: request.comment.clone(),
-        propose: Some(why.clone()),
+        propose: Some(why),
         idempotency_key: request.idempotency_key.clone(),
-        ..plans::apply_request(intent(request.clone()))
+        ..plans::apply_request(intent(&request))
     };
-    match session.client.apply_plan(apply).await.map_err(anyhow::Error::new) {
-        Err(error) if is_unimplemented(&error) => {
-            let set = fallback::rollback(&session.client, request.clone()).await?;
-            ensure!(set.secret.is_none(), "proposals cannot contain secrets");
-            changes::propose(session, changes::single(Op::Set(set), request.idempotency_key), why)
-                .await
-        }
-        result => {
-            let applied = result?;
-            applied.plan.iter().for_each(report::warnings);
-            plans::print_proposed(session, applied)
-        }
-    }
+    let applied = session.client.apply_plan(apply).await?;
+    applied.plan.iter().for_each(report::warnings);
+    plans::print_proposed(session, applied)
 }

@@ -9,7 +9,7 @@ use llm_config_client::v1;
 
 use crate::args::{CreateToken, Format, Tokens};
 use crate::commands::{app_access, roles};
-use crate::error::{Usage, is_unimplemented, needs_upgrade, rejection};
+use crate::error::{Usage, rejection};
 use crate::output::view::views;
 use crate::output::{self, cell, or_all, or_dash, table};
 use crate::session::{Session, pagination};
@@ -27,8 +27,7 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
         }
         Tokens::Suspension { after, off, force } => {
             let after_seconds = after.map(|time| time.as_secs()).or(off.then_some(0));
-            let result = suspension(session, after_seconds, force.force).await;
-            result.map_err(|error| needs_upgrade(error, "`token suspension`"))
+            suspension(session, after_seconds, force.force).await
         }
         Tokens::Revoke { id, force } => {
             let (id, token) = revoke(session, id, force.force).await?;
@@ -56,8 +55,8 @@ async fn suspension(
     let view = SuspensionView::from(match after_seconds {
         None => session.client.get_token_suspension(v1::GetTokenSuspensionRequest {}).await?,
         Some(after_seconds) => {
-            let request = v1::SetTokenSuspensionRequest { after_seconds };
-            session.forced(force).set_token_suspension(request).await?
+            let request = v1::SetTokenSuspensionRequest { after_seconds, force };
+            session.client.set_token_suspension(request).await?
         }
     });
     session.output.print_text(&view, |view| {
@@ -95,16 +94,11 @@ pub(super) async fn mention_inactive_owners(session: &Session) {
 /// Lists all tokens, sorted by ID.
 async fn list(session: &Session) -> anyhow::Result<Vec<v1::Token>> {
     let pages = pagination::all(async |cursor| {
-        let request = v1::NamePageRequest { prefix: String::new(), limit: PAGE_LIMIT, cursor };
-        let page = session.client.list_token_page(request).await?;
+        let request = v1::ListTokensRequest { prefix: String::new(), limit: PAGE_LIMIT, cursor };
+        let page = session.client.list_tokens(request).await?;
         Ok((page.items, page.next_cursor))
     });
-    let mut tokens = match pages.await {
-        Err(error) if is_unimplemented(&error) => {
-            session.client.list_tokens(v1::ListTokensRequest {}).await?.items
-        }
-        result => result?,
-    };
+    let mut tokens: Vec<v1::Token> = pages.await?;
     tokens.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(tokens)
 }
@@ -116,8 +110,8 @@ async fn revoke(
     force: bool,
 ) -> anyhow::Result<(String, Option<TokenView>)> {
     let send = async |id: &str| {
-        let request = v1::RevokeTokenRequest { id: id.to_owned() };
-        anyhow::Ok(session.forced(force).revoke_token(request).await?)
+        let request = v1::RevokeTokenRequest { id: id.to_owned(), force };
+        anyhow::Ok(session.client.revoke_token(request).await?)
     };
     let tokens = match tokio::time::timeout(LOOKUP_TIMEOUT, list(session)).await {
         Ok(Ok(tokens)) => tokens,
@@ -161,7 +155,11 @@ pub(super) fn environments(session: &Session, listed: Vec<String>) -> Result<Vec
 }
 
 async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
+    let reason =
+        "subject tokens cannot be created; grant the role with `llm-config binding create --user`";
+    ensure!(args.subject.is_none(), Usage(reason.to_owned()));
     let environments = environments(session, args.environments)?;
+    let is_for_app = !args.app.is_empty();
     let mut request = v1::CreateTokenRequest {
         name: args.name,
         roles: args.roles,
@@ -169,23 +167,12 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
         environments,
         expires_in_seconds: args.expires_in.map(|time| time.as_secs()),
         certificate: args.certificate,
+        service: args.service || is_for_app,
     };
-    let is_for_app = !args.app.is_empty();
     if is_for_app {
         app_access::prepare(session, args.app, &mut request).await?;
     }
-    let response = match args.subject {
-        None if args.service || is_for_app => {
-            let response = session.client.create_service_token(request).await;
-            response.map_err(|error| needs_upgrade(error.into(), "--service"))?
-        }
-        None => session.client.create_token(request).await?,
-        Some(subject) => {
-            let request = v1::CreateSubjectTokenRequest { token: Some(request), subject };
-            let response = session.client.create_subject_token(request).await;
-            response.map_err(|error| needs_upgrade(error.into(), "--subject"))?
-        }
-    };
+    let response = session.client.create_token(request).await?;
     let info = response.info.context("the response is missing the token")?;
     let token = Some(response.token).filter(|text| !text.is_empty());
     let view = TokenView { token, ..info.into() };
@@ -196,23 +183,20 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
     } else {
         session.output.print(&view, |view| tokens_table(std::slice::from_ref(view)))?;
     }
-    let TokenView { id, name, certificate, subject, expires_at, .. } = &view;
+    let TokenView { id, name, certificate, expires_at, .. } = &view;
     let expiration =
         expires_at.as_ref().map_or("never expires".to_owned(), |at| format!("expires {at}"));
-    match (certificate, subject) {
-        (_, Some(subject)) => {
-            say!("token {id} for {name} {expiration}; it applies when {subject} signs in")
-        }
-        (None, None) => {
+    match certificate {
+        None => {
             say!("token {id} for {name} {expiration}; save it now, as it will not be shown again")
         }
-        (Some(certificate), None) => {
+        Some(certificate) => {
             say!(
                 "token {id} for {name} {expiration}; it applies to client certificates for {certificate}"
             );
         }
     }
-    if view.owner.is_some() && subject.is_none() {
+    if view.owner.is_some() {
         say!(
             "note: this personal token acts for you and stops working when you lose access or stop signing in; for an application, use --service or --app"
         );
@@ -276,21 +260,19 @@ fn or_never(time: &Option<String>) -> String {
 pub(crate) async fn who_am_i(session: &Session) -> anyhow::Result<()> {
     let identity = WhoAmIView::from(session.client.who_am_i(v1::WhoAmIRequest {}).await?);
     session.output.print(&identity, |identity| {
+        let approval = match identity.approval.as_str() {
+            "reviewer" => "counts as a reviewer",
+            "check" => "counts only as the check with this name",
+            _ => "doesn't count",
+        };
         let mut fields = vec![
             ("name", cell(&identity.name)),
             ("principal", or_dash(&identity.principal)),
             ("authentication", cell(&identity.method)),
             ("expires", or_never(&identity.expires_at)),
+            ("kind", cell(&identity.kind)),
+            ("approval", approval.to_owned()),
         ];
-        // Older servers don't report these fields.
-        if !identity.kind.is_empty() {
-            let approval = match identity.approval.as_str() {
-                "reviewer" => "counts as a reviewer",
-                "check" => "counts only as the check with this name",
-                _ => "doesn't count",
-            };
-            fields.extend([("kind", cell(&identity.kind)), ("approval", approval.to_owned())]);
-        }
         fields.extend(identity.grants.iter().map(|grant| ("permission", roles::grant(grant))));
         fields.push(("allowed namespaces", or_all(&identity.namespaces)));
         fields.push(("allowed environments", or_all(&identity.environments)));

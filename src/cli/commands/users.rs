@@ -15,8 +15,14 @@ pub(crate) async fn run(session: &Session, command: Users) -> anyhow::Result<()>
         Users::Block { user, subject, issuer, reason, force } => {
             let (user, subject) =
                 if subject { (String::new(), user) } else { (user, String::new()) };
-            let request = v1::BlockUserRequest { user, subject, issuer: issuer.issuer, reason };
-            let response = session.forced(force.force).block_user(request).await?;
+            let request = v1::BlockUserRequest {
+                user,
+                subject,
+                issuer: issuer.issuer,
+                reason,
+                force: force.force,
+            };
+            let response = session.client.block_user(request).await?;
             for token in response.disabled_tokens {
                 say!("note: the personal token {token} no longer works");
             }
@@ -24,8 +30,8 @@ pub(crate) async fn run(session: &Session, command: Users) -> anyhow::Result<()>
             response.user
         }
         Users::Delete { user, issuer, force } => {
-            let request = v1::DeleteUserRequest { user, issuer: issuer.issuer };
-            Some(session.forced(force.force).delete_user(request).await?)
+            let request = v1::DeleteUserRequest { user, issuer: issuer.issuer, force: force.force };
+            Some(session.client.delete_user(request).await?)
         }
         Users::Unblock { user, issuer } => {
             let request = v1::UnblockUserRequest { user, issuer: issuer.issuer };

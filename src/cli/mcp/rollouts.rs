@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::catalog::{Arguments, RolloutAction};
 use super::scope::Scope;
 use crate::args::Inherited;
-use crate::commands::rollouts::{alert_labels, list, send_start};
+use crate::commands::rollouts::{alert_labels, list};
 
 /// A rollout without its candidate, which can be large, and which may have become a secret.
 #[derive(Serialize)]
@@ -73,12 +73,7 @@ pub(super) async fn propose(scope: &Scope<'_>, args: Arguments) -> anyhow::Resul
         ..Default::default()
     };
     let response = match args.action {
-        RolloutAction::Start => {
-            let guarded = args.guarded;
-            let rollout = Some(start_request(scope, args)?);
-            let request = v1::StartRolloutWithDetailsRequest { rollout, ..Default::default() };
-            send_start(client, request, guarded).await
-        }
+        RolloutAction::Start => client.start_rollout(start_request(scope, args)?).await,
         RolloutAction::Advance => client.advance_rollout(update).await,
         RolloutAction::Promote => client.promote_rollout(update).await,
         RolloutAction::Abort => client.abort_rollout(update).await,
@@ -123,6 +118,7 @@ fn start_request(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<v1::Start
         every_seconds: args.every_seconds,
         bake_seconds: args.bake_seconds,
         abort_on: abort_on.map_err(|reason| anyhow!("abort_on: {reason}"))?,
+        guarded: args.guarded,
         propose: Some(args.why),
         ..Default::default()
     })

@@ -46,21 +46,16 @@ pub(crate) async fn off_site(source: &Source, now: u64) -> Check {
 }
 
 async fn check_off_site(source: &Source, now: u64) -> anyhow::Result<Check> {
-    let Some(mut lag) = off_site_lag(source).await? else {
+    let Some(lag) = off_site_lag(source).await? else {
         return Ok(Check::skipped(OFF_SITE, "no off-site backup metrics found"));
     };
-    let is_frequent = has_frequent_job(source, now).await?;
     if lag < 0.0 {
-        if !is_frequent {
-            return Ok(Check::skipped(OFF_SITE, "the cluster doesn't track off-site lag yet"));
-        }
-        // While an upgrade from 0.3.0 is pending, every run uploads, so the last backup's age applies.
-        let taken = source.readings("backup_last_taken_timestamp_seconds").await?;
-        lag = now as f64 - highest(&taken).unwrap_or(0.0);
+        return Ok(Check::skipped(OFF_SITE, "the cluster doesn't track off-site lag yet"));
     }
     if lag <= 0.0 {
         return Ok(Check::new(OFF_SITE, "", Outcome::Ok, "no changes are waiting for upload"));
     }
+    let is_frequent = has_frequent_job(source, now).await?;
     let limit = lag_limit_seconds(is_frequent);
     let mut result = if lag > limit as f64 { Outcome::Attention } else { Outcome::Ok };
     // The lag also grows in a cluster that was never meant to have off-site backups.

@@ -156,12 +156,8 @@ async fn from_prometheus(
     let (bad, all) = (mean("slo:sli_bad:rate5m", slo), mean("slo:sli_total:rate5m", slo));
     let mut keys = vec![UP, SUCCESS];
     let mut expressions = vec![
-        // `up` also counts a waiting node, but older rule files don't record the first series.
-        format!(
-            "100 * avg by (job, cluster) ({} or {})",
-            mean("instance:llm_config_serving:up", ""),
-            mean("up", "")
-        ),
+        // Unlike `up`, this series doesn't count a waiting node.
+        format!("100 * avg by (job, cluster) ({})", mean("instance:llm_config_serving:up", "")),
         format!("100 * (1 - avg by (job, cluster) ({bad} / ({all} > 0)))"),
     ];
     for (key, group, _) in GROUPS {
@@ -242,25 +238,10 @@ fn from_counters(pages: &[(String, Page)], now: u64) -> Values {
     values.into_iter().chain(groups).filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
-/// Returns the buckets that the HTTP latency rules use. Nodes that run 0.3.0 only have those by route.
+/// Returns the buckets that the HTTP latency rules use.
 fn latency_buckets(page: &Page) -> Vec<&Sample> {
-    let by_protocol = page.of("llm_config_request_duration_seconds_bucket");
-    let buckets: Vec<_> = by_protocol.filter(|sample| sample.label("protocol") == "http").collect();
-    if !buckets.is_empty() {
-        return buckets;
-    }
-    let by_route = page.of("http_request_duration_seconds_bucket");
-    by_route.filter(|sample| is_single_entry_request(sample)).collect()
-}
-
-/// Returns true for single-entry reads and writes. Lists and transactions are excluded because
-/// their latency depends on their size.
-fn is_single_entry_request(sample: &Sample) -> bool {
-    let route = sample.label("route");
-    route
-        .strip_prefix("/api/v1/configs/{ns}/{key}")
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with("/rollback/"))
-        || route.starts_with("/api/v1/openfeature/") && route.contains("/flags/")
+    let buckets = page.of("llm_config_request_duration_seconds_bucket");
+    buckets.filter(|sample| sample.label("protocol") == "http").collect()
 }
 
 /// Estimates a latency quantile for single-entry requests.
@@ -377,7 +358,6 @@ fn certificate(reading: &Reading, lifetimes: &[Reading], now: u64) -> Check {
             && lifetime.labels.get("certificate") == reading.labels.get("certificate")
     });
     let (mut attention, mut failed) = CERTIFICATE_DAYS;
-    // Nodes on 0.4 don't report the lifetime.
     if let Some(lifetime) = lifetime {
         let lifetime_days = lifetime.value / DAY_SECONDS;
         attention = attention.max(-lifetime_days * CERTIFICATE_LIFETIME_LEFT.0);
@@ -420,10 +400,10 @@ mod tests {
                 "a:1".to_owned(),
                 page(&format!(
                     "http_requests_total{{status=\"200\"}} 96\nhttp_requests_total{{status=\"503\"}} 2\n\
-                     http_request_duration_seconds_bucket{{route=\"/api/v1/configs/{{ns}}/{{key}}\",le=\"0.1\"}} 50\n\
-                     http_request_duration_seconds_bucket{{route=\"/api/v1/configs/{{ns}}/{{key}}\",le=\"0.2\"}} 100\n\
-                     http_request_duration_seconds_bucket{{route=\"/api/v1/configs/{{ns}}/{{key}}\",le=\"+Inf\"}} 100\n\
-                     http_request_duration_seconds_bucket{{route=\"/api/v1/watch\",le=\"+Inf\"}} 9000\n\
+                     llm_config_request_duration_seconds_bucket{{protocol=\"http\",le=\"0.1\"}} 50\n\
+                     llm_config_request_duration_seconds_bucket{{protocol=\"http\",le=\"0.2\"}} 100\n\
+                     llm_config_request_duration_seconds_bucket{{protocol=\"http\",le=\"+Inf\"}} 100\n\
+                     llm_config_request_duration_seconds_bucket{{protocol=\"grpc\",le=\"+Inf\"}} 9000\n\
                      config_operations_total{{operation=\"get\"}} 88\n\
                      config_operations_total{{operation=\"set\"}} 2\n\
                      config_refusals_total{{operation=\"get\",code=\"NOT_FOUND\"}} 50\n\
@@ -480,7 +460,7 @@ mod tests {
 
     #[test]
     fn idle_nodes_have_no_values() {
-        let idle = "http_requests_total{status=\"200\"} 0\ncache_hits_total{tier=\"l1\"} 0\ncache_misses_total{tier=\"l1\"} 0\nhttp_request_duration_seconds_bucket{le=\"+Inf\"} 0\n";
+        let idle = "http_requests_total{status=\"200\"} 0\ncache_hits_total{tier=\"l1\"} 0\ncache_misses_total{tier=\"l1\"} 0\nllm_config_request_duration_seconds_bucket{protocol=\"http\",le=\"+Inf\"} 0\n";
         let values = from_counters(&[("a".to_owned(), Page::read(idle).unwrap())], NOW);
         assert!(values.is_empty(), "{values:?}");
     }

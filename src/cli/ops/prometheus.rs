@@ -127,7 +127,7 @@ impl Selector {
             "" => String::new(),
             cluster => format!(", cluster=~{}", or_none(cluster)),
         };
-        // Also match by job, because older rules don't set the `product` label.
+        // Also match by job, because custom rules may not set the `product` label.
         let of = |matcher: &str| {
             format!(
                 "ALERTS{{alertstate=\"firing\", alertname!=\"Watchdog\", {matcher}{cluster}}}{offset}"

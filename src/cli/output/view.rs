@@ -18,11 +18,9 @@ pub(crate) fn views<M, V: From<M>>(messages: Vec<M>) -> Vec<V> {
 }
 
 #[derive(Debug, Serialize)]
+#[serde(transparent)]
 pub(crate) struct EntryView {
-    #[serde(flatten)]
     entry: Entry,
-    /// A duplicate of `env`, kept for scripts written against earlier releases.
-    environment: String,
 }
 
 impl Deref for EntryView {
@@ -38,8 +36,8 @@ impl EntryView {
         if !entry.deleted {
             raw(&entry.value).with_context(|| format!("invalid value for {:?}", entry.key))?;
         }
-        let (environment, deleted) = (entry.environment.clone(), Some(entry.deleted));
-        Ok(Self { entry: Entry { deleted, ..entry.into() }, environment })
+        let deleted = Some(entry.deleted);
+        Ok(Self { entry: Entry { deleted, ..entry.into() } })
     }
 
     /// Returns the value as JSON text, or an empty string for a deleted version.

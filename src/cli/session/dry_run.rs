@@ -6,7 +6,7 @@ use llm_config_client::v1::txn_op::{Op, Set};
 use llm_config_client::{Client, v1};
 use serde::Serialize;
 
-use crate::error::{at_path, is_unimplemented};
+use crate::error::at_path;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Finding {
@@ -33,13 +33,7 @@ pub(crate) fn address(op: &v1::TxnOp) -> Option<EntryAddress> {
 
 /// Runs a dry run, and prints the violations and fails if the server would reject the transaction.
 pub(crate) async fn validate(client: &Client, request: v1::TxnRequest) -> anyhow::Result<()> {
-    let problems = match findings(client, request).await {
-        Err(error) if is_unimplemented(&error) => {
-            say!("this server version does not support dry runs; skipping validation");
-            return Ok(());
-        }
-        result => result?,
-    };
+    let problems = findings(client, request).await?;
     for Finding { key, path, message, .. } in &problems {
         say!("{key:?}{}: {message}", at_path(path));
     }

@@ -18,11 +18,11 @@ mod tls;
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use llm_config_client::{Client, Environment, Options, v1};
 
 use crate::args::{Cluster, Command, Credentials, Global};
-use crate::error::{Usage, is_unimplemented};
+use crate::error::Usage;
 use crate::output::Output;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,20 +43,15 @@ impl Session {
     /// server, and therefore wouldn't notice a misspelled name.
     pub(crate) async fn checked_environment(&self) -> anyhow::Result<String> {
         let name = self.global.environment_name();
-        let Err(not_built_in) = name.parse::<Environment>() else { return Ok(name) };
-        let known = self.client.list_environments(v1::ListEnvironmentsRequest {}).await;
-        let known = match known.map_err(anyhow::Error::from) {
-            Err(error) if is_unimplemented(&error) => bail!(Usage(not_built_in.to_string())),
-            known => Vec::from_iter(known?.items.into_iter().map(|item| item.name)),
-        };
+        if name.parse::<Environment>().is_ok() {
+            return Ok(name);
+        }
+        let list = self.client.list_environments(v1::ListEnvironmentsRequest {}).await?;
+        let known = Vec::from_iter(list.items.into_iter().map(|item| item.name));
         let problem =
             format!("unknown environment {name:?}; expected one of: {}", known.join(", "));
         ensure!(known.contains(&name), Usage(problem));
         Ok(name)
-    }
-
-    pub(crate) fn forced(&self, force: bool) -> Client {
-        if force { self.client.force() } else { self.client.clone() }
     }
 
     pub(crate) fn new(global: Global, command: &Command) -> anyhow::Result<Self> {

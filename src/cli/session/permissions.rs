@@ -19,10 +19,7 @@ pub(crate) async fn readable_sources<'e>(
     environment: &'e str,
 ) -> Result<Vec<&'e str>, Error> {
     let sources = Environment::fallback_of(environment);
-    let caller = match client.who_am_i(v1::WhoAmIRequest {}).await {
-        Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => return Ok(sources),
-        result => result?,
-    };
+    let caller = client.who_am_i(v1::WhoAmIRequest {}).await?;
     Ok(sources
         .into_iter()
         .take_while(|source| allows(&caller, "read", namespace, source))

@@ -15,7 +15,7 @@
 //! data. The *revealed* flag indicates that the body contains unmasked secrets, and requires
 //! *sealed*.
 //!
-//! A file with withheld secrets has format 2, because older releases would serve them as `null`. Field
+//! A file with withheld secrets has format 2, because a format 1 reader would serve them as `null`. Field
 //! 1001 of its body has the keys that are withheld because the application didn't list them.
 
 use std::collections::BTreeSet;
@@ -68,7 +68,7 @@ pub(super) struct Saved<B = Resolution> {
     pub(super) saved_at: SystemTime,
 }
 
-/// An extra field appended to the `ResolveResponse`. Older releases ignore it.
+/// An extra field appended to the `ResolveResponse`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Origin {
     #[prost(string, tag = "1000")]

@@ -113,12 +113,13 @@ impl<T> Candidate<T> {
 
     /// Returns the rollout's item in a report, without counts.
     pub(super) fn outcomes(&self, layers: &str) -> RolloutOutcomes {
-        let mut item = RolloutOutcomes::default();
-        item.namespace = layer_of(&self.entry, layers).to_owned();
-        item.environment = self.entry.source.clone();
-        item.key = self.key().to_owned();
-        item.id = self.entry.rollout_id;
-        item
+        RolloutOutcomes {
+            namespace: layer_of(&self.entry, layers).to_owned(),
+            environment: self.entry.source.clone(),
+            key: self.key().to_owned(),
+            id: self.entry.rollout_id,
+            ..Default::default()
+        }
     }
 
     /// Attributes a deserialization error to this rollout.
@@ -174,7 +175,7 @@ pub(super) fn is_same_rollout(a: &ResolvedValue, b: &ResolvedValue) -> bool {
 pub(super) fn variant(stable: &ResolvedValue, rollout: Option<&ResolvedValue>) -> Option<String> {
     let (layer, source, version) = match rollout {
         _ if stable.source == FALLBACK => return Some(FALLBACK.to_owned()),
-        // Older nodes don't report rollout IDs.
+        // A rollout that is stored as a plain entry has no ID.
         Some(entry) if entry.rollout_id == 0 => (&entry.namespace, "rollout", entry.version),
         Some(entry) => (&entry.namespace, "rollout", entry.rollout_id),
         None => (&stable.namespace, &*stable.source, stable.version),
@@ -184,7 +185,7 @@ pub(super) fn variant(stable: &ResolvedValue, rollout: Option<&ResolvedValue>) -
 }
 
 /// Returns the location of an error at `path` that the candidate of `rollout_key` causes. It always
-/// starts with `rollout_key`, which is how older nodes decide which rollout to pause.
+/// starts with `rollout_key`, which is how nodes find the rollout in a problem.
 fn candidate_location(rollout_key: &str, path: &str) -> String {
     match target_key(rollout_key).and_then(|key| path.strip_prefix(key)) {
         Some(inner) if inner.is_empty() || inner.starts_with(['.', '[']) => {

@@ -23,7 +23,7 @@ pub struct Values {
     /// The served entries, sorted by key.
     pub(super) values: Vec<Arc<ResolvedValue>>,
     pub(super) entries: Entries,
-    /// Whether `entries` includes every overridden entry. Older nodes don't list them.
+    /// Whether `entries` includes every overridden entry. A cache file may not list them.
     pub(super) is_complete: bool,
     /// The revision these values were read at.
     pub revision: u64,
@@ -148,7 +148,7 @@ impl Values {
     }
 }
 
-/// Returns whether the effect of `change` depends on entries that an older node didn't list.
+/// Returns whether the effect of `change` depends on entries that are unknown.
 fn depends_on_overridden(priority: &Priority<'_>, known: &Entries, change: &Entry) -> bool {
     let Entry { namespace, environment, key, .. } = change;
     if !change.deleted {

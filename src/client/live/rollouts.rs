@@ -406,7 +406,7 @@ impl<T> Snapshot<T> {
     /// `rollout@3`, and stays the same through all steps. If layers are used, the label starts with
     /// the layer: `acme/assistant:production@7`. A fallback value's label is `fallback`.
     ///
-    /// Returns `None` if the key doesn't exist or the node is too old to report versions.
+    /// Returns `None` if the key doesn't exist or its version is unknown.
     #[must_use]
     pub fn variant(&self, key: &str) -> Option<String> {
         let Rollouts { values, candidates, .. } = &*self.rollouts;

@@ -145,7 +145,7 @@ pub(super) fn describe_rejection(
     stable: Option<&Problem>,
     rollouts: &[Rejected],
 ) -> Option<String> {
-    // Older nodes look for a rejected rollout at the start of the text.
+    // Nodes look for a rejected rollout at the start of the text.
     let rollout = rollouts.first().map(|rollout| rollout.text.clone());
     let stable = stable.map(|problem| describe(&problem.error));
     rollout.into_iter().chain(stable).reduce(|first, second| format!("{first}; {second}"))

@@ -1,13 +1,11 @@
-//! Sends a report or a goodbye with a call that can carry it, and drops the fields that a node doesn't
-//! support.
+//! Converts a report to its request message, and sends it.
 
-use tonic::{Code, Extensions, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::{Report, truncate};
 use crate::link::Link;
-use crate::services::{clients, reports};
+use crate::services::reports;
 use crate::v1;
-use crate::v1::tenant_service_client::TenantServiceClient;
 
 /// The fields of a report that describe the process instead of its values.
 #[derive(Clone, Copy)]
@@ -30,8 +28,14 @@ pub(super) async fn send(
     lifecycle: Lifecycle,
     request: Request<Report>,
 ) -> Result<Response<v1::ReportResponse>, Status> {
-    let (metadata, _, report) = request.into_parts();
-    let request = || Request::from_parts(metadata.clone(), Extensions::new(), ());
+    reports(link).report_status(request.map(|report| message(identity, lifecycle, report))).await
+}
+
+fn message(
+    identity: &v1::ReportRequest,
+    lifecycle: Lifecycle,
+    report: Report,
+) -> v1::ReportStatusRequest {
     let (problem, refused_revision) = report.problem.unwrap_or_default();
     let basic = v1::ReportRequest {
         cluster: report.cluster,
@@ -41,64 +45,26 @@ pub(super) async fn send(
         ..identity.clone()
     };
     let problems = v1::ReportProblemsRequest {
-        report: Some(basic.clone()),
-        rejections: report.rejections.clone(),
+        report: Some(basic),
+        rejections: report.rejections,
         rejected_rollouts: report.rejected_rollouts,
         render_failures: report.render_failures,
     };
-    let needs_status = lifecycle.sequence > 0
-        || report.sync_error.is_some()
-        || !report.withheld_secrets.is_empty()
-        || !report.predicted_rejections.is_empty()
-        || !report.rollout_warnings.is_empty()
-        || !report.fallback_renders.is_empty()
-        || !report.outcomes.is_empty();
-    if needs_status {
-        let mut message = v1::ReportStatusRequest::default();
-        message.problems = Some(problems.clone());
-        message.sequence = lifecycle.sequence;
-        message.exit = match lifecycle.exit {
-            Some(Exit::Expected) => "expected".to_owned(),
-            Some(Exit::Crash) => "crash".to_owned(),
-            None => String::new(),
-        };
-        message.can_freeze = lifecycle.can_freeze;
-        message.outcomes = report.outcomes;
-        message.rollout_warnings = report.rollout_warnings;
-        message.fallback_renders = report.fallback_renders;
-        message.withheld_secrets = report.withheld_secrets;
-        message.predicted_rejections = report.predicted_rejections;
-        message.sync_error = report.sync_error.unwrap_or_default();
-        match reports(link.clone()).report_status(request().map(|()| message)).await {
-            Err(status) if status.code() == Code::Unimplemented => {}
-            result => return result,
-        }
-    }
-    if !problems.rejected_rollouts.is_empty() || !problems.render_failures.is_empty() {
-        match reports(link.clone()).report_problems(request().map(|()| problems)).await {
-            // An older node finds the rejected rollout in the problem's text.
-            Err(status) if status.code() == Code::Unimplemented => {}
-            result => return result,
-        }
-    }
-    if report.rejections.is_empty() {
-        return clients(link).report(request().map(|()| basic)).await;
-    }
-    let message = v1::ReportTenantsRequest { report: Some(basic), rejections: report.rejections };
-    TenantServiceClient::new(link).report_tenants(request().map(|()| message)).await
-}
-
-pub(super) async fn leave(
-    link: Link,
-    sequence: u64,
-    request: Request<v1::LeaveRequest>,
-) -> Result<Response<v1::LeaveResponse>, Status> {
-    let mut message = v1::LeaveWithOptionsRequest::default();
-    message.request = Some(request.get_ref().clone());
-    message.sequence = sequence;
-    let extended = Request::from_parts(request.metadata().clone(), Extensions::new(), message);
-    match clients(link.clone()).leave_with_options(extended).await {
-        Err(status) if status.code() == Code::Unimplemented => clients(link).leave(request).await,
-        result => result,
+    let exit = match lifecycle.exit {
+        Some(Exit::Expected) => "expected",
+        Some(Exit::Crash) => "crash",
+        None => "",
+    };
+    v1::ReportStatusRequest {
+        problems: Some(problems),
+        withheld_secrets: report.withheld_secrets,
+        sync_error: report.sync_error.unwrap_or_default(),
+        predicted_rejections: report.predicted_rejections,
+        sequence: lifecycle.sequence,
+        outcomes: report.outcomes,
+        exit: exit.to_owned(),
+        can_freeze: lifecycle.can_freeze,
+        rollout_warnings: report.rollout_warnings,
+        fallback_renders: report.fallback_renders,
     }
 }

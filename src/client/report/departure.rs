@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, timeout};
 
-use super::{Exit, Report, Reporter, calls};
+use super::{Exit, Report, Reporter};
 use crate::client::Client;
 use crate::retry::Failure;
+use crate::services::clients;
 use crate::v1;
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl Reporter {
         if exit.is_some() || ends_prediction || !report.has_same_failures(&delivered) {
             current = self.deliver(&report, exit, previous.clone()).await;
         }
-        // In a cluster that supports guarded rollouts, one goodbye counts on every node.
+        // One goodbye counts on every node.
         if exit.is_some() && current.is_some() {
             previous = None;
         }
@@ -134,8 +135,8 @@ impl Drop for Registration {
 
 async fn leave_node(client: &Client, id: &str, sequence: u64, node: Option<Arc<str>>) {
     let Some(node) = node else { return };
-    let request = v1::LeaveRequest { id: id.to_owned() };
-    let attempt = |link, request| calls::leave(link, sequence, request);
+    let request = v1::LeaveRequest { id: id.to_owned(), sequence };
+    let attempt = |link, request| async move { clients(link).leave(request).await };
     let _best_effort = client.call_out_of_band(Some(&node), LEAVE_TIMEOUT, request, attempt).await;
 }
 

@@ -16,7 +16,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The cluster takes a longer silence for a crash while a guarded rollout applies.
 const GUARDED_BACKOFF_MAX: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// How long to back off after a report is rejected, for example by an older node.
+/// How long to back off after a report is rejected.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(300);
 
 /// The fields of a report that change over time.
@@ -82,7 +82,7 @@ impl Report {
     }
 
     fn rejects_new_rollout(&self, sent: &Self) -> bool {
-        // Older nodes find a rejected rollout at the start of a problem.
+        // Nodes also find a rejected rollout at the start of a problem.
         self.problems()
             .difference(&sent.problems())
             .any(|(_, text)| llm_config_values::rollout::target_key(text).is_some())

@@ -103,7 +103,6 @@ fn group<'f>(
             ("text" | "optional", _) => members.push((name.to_owned(), string())),
             ("json" | "any", _) => members.push((name.to_owned(), json(at(), text, errors))),
             ("messages", _) => members.push((kind.to_owned(), Tree::Array(Vec::new()))),
-            ("variables", _) => members.push((kind.to_owned(), Tree::Object(Vec::new()))),
             ("message", Some((_, Tree::Array(messages)))) => {
                 messages.push(json(format!("/messages/{}", messages.len()), text, errors));
             }
@@ -122,15 +121,6 @@ fn group<'f>(
                         ("content".to_owned(), string()),
                     );
                 }
-            }
-            // Drafts that were saved by older releases have these fields.
-            ("variable", Some((_, Tree::Object(variables)))) if !text.is_empty() => {
-                if variables.iter().any(|(name, _)| name == text) {
-                    errors
-                        .push(Violation::new(below("/variables", text), "duplicate variable name"));
-                }
-                let description = fields.next().map_or("", |(_, description)| description);
-                variables.push((text.to_owned(), Tree::String(description.to_owned())));
             }
             _ => {}
         }

@@ -25,8 +25,7 @@ pub(crate) async fn act(call: &ConsoleCall, draft: &Draft, action: &str) -> Hand
         return show(call, draft, None).await;
     }
     let submit = async {
-        // Pages rendered by older nodes request a rollout with `do=save&for=share`.
-        if action == "propose" || action == "save" && call.form.text("for") != "share" {
+        if action == "propose" || action == "save" {
             return plan::submit_entry(call, draft.intent()).await;
         }
         // A rollout starts from the current value, so check that the draft is based on it.

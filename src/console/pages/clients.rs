@@ -95,7 +95,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         } @else {
             (empty_state("No clients are connected", &html! {
                 "Start an SDK live config or run " code { "llm-config export --follow" } " to see whether your changes are applied. "
-                "Applications that only use " code { "get" } ", OpenFeature or an older SDK are not listed."
+                "Applications that only use " code { "get" } " or OpenFeature are not listed."
             }, "guides/client-status"))
         }
         @if list.items.len() > ROWS_MAX { p.hint { "Showing " (start + 1) " to " (end) " of " (list.items.len()) " clients." } }

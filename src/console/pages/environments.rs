@@ -4,20 +4,17 @@
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::{Action, Environment};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{Intent, Plan, Promotion, SetRequest, Target, TxnOpRequest, environment};
+use llm_config_service::{Intent, Plan, Promotion, Target, environment};
 use maud::{Markup, html};
 
-use crate::links::{link, redirect};
+use crate::links::link;
 use crate::parts::errors::correctable;
 use crate::parts::plan::{self, PlanForm, PlanView, schedule};
-use crate::parts::{confirmation, rollouts};
-use crate::request::{ConsoleCall, in_environment};
+use crate::parts::rollouts;
+use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::value;
 use crate::ui::widgets::{count, environment_options, hidden, input, select, text};
-
-/// The number of entries that the form of an older node can select.
-const PINNED_MAX: usize = 50;
 
 fn selected_environments(call: &ConsoleCall) -> Result<[Environment; 2]> {
     let side = |field, default, other: Option<&Environment>| match call.query.text(field) {
@@ -205,43 +202,4 @@ async fn start_rollout(call: &ConsoleCall, promotion: Promotion) -> HandlerResul
     let context = call.context();
     let response = call.service.promote_gradually(&context, promotion, options, schedule).await?;
     rollouts::open(call, response)
-}
-
-/// Accepts the form of an older node, whose entries are `ENVIRONMENT VERSION EXPECTED KEY`. It
-/// copies exactly those versions, like an edit. No current page has this form.
-pub(crate) async fn promote_pinned(call: ConsoleCall) -> HandlerResult {
-    let (all, selected) = (promotion(&call)?, call.form.all("entry"));
-    let invalid =
-        || ServiceError::invalid("entry", format!("select between 1 and {PINNED_MAX} entries"));
-    if !(1..=PINNED_MAX).contains(&selected.len()) {
-        return Err(invalid().into());
-    }
-    let (mut operations, mut keys) = (Vec::new(), Vec::new());
-    for choice in &selected {
-        let [env, version, expected, key] = choice.splitn(4, ' ').collect::<Vec<_>>()[..] else {
-            return Err(invalid().into());
-        };
-        let [version, expected] =
-            [version, expected].map(|number| number.parse().map_err(|_| invalid()));
-        let (namespace, environment) = (all.namespace.clone(), all.to.clone());
-        let target = Target { namespace, key: key.to_owned(), environment };
-        let source = call.entry(&in_environment(&target, env), Some(version?)).await?;
-        let (source, existing) = (source.ok_or_else(invalid)?, call.entry(&target, None).await?);
-        keys.push(("key", key));
-        operations.push(TxnOpRequest::Set(SetRequest {
-            value: value::json(&source).ok_or_else(invalid)?.to_owned().into(),
-            details: existing.unwrap_or(source).details.clone(),
-            comment: call
-                .form
-                .non_empty("comment")
-                .unwrap_or(format!("promoted from {}", all.from)),
-            expected_version: Some(expected?),
-            target,
-            ..SetRequest::default()
-        }));
-    }
-    if confirmation::is_requested(&call) && call.form.text("do") != "propose" {
-        return redirect(&url("promote", &all, &keys));
-    }
-    plan::submit(&call, plan::write(operations), &url("compare", &all, &[])).await
 }

@@ -44,29 +44,14 @@ macro_rules! source_path {
 static CHAPTERS: &[Chapter] = include!(concat!(env!("OUT_DIR"), "/chapters.rs"));
 const SUMMARY: &str = include_str!("../../../docs/SUMMARY.md");
 
-/// Paths below `/console/manual` that earlier releases served, and the sections that replace them.
-const MOVED: &[(&str, &str)] = &[
-    ("/decisions/access", "decisions/README#access"),
-    ("/decisions/audit", "decisions/README#audit"),
-    ("/decisions/backups", "decisions/README#backups"),
-    ("/decisions/clients", "decisions/README#clients"),
-    ("/decisions/full-disks", "decisions/README#full-disks"),
-    ("/decisions/membership", "decisions/README#membership"),
-    ("/decisions/node-identity", "decisions/README#node-identity"),
-    ("/decisions/openraft", "decisions/README#openraft"),
-    ("/decisions/reads", "decisions/README#reads"),
-    ("/decisions/retries", "decisions/README#retries"),
-    ("/decisions/schemas", "decisions/README#schemas"),
-    ("/decisions/secrets", "decisions/README#secrets"),
-    ("/decisions/storage", "decisions/README#storage"),
-    ("/operations/daily-tasks", "MONITORING#routine-checks"),
+/// The pages that only point to another page, and the sections that they point to.
+const POINTERS: &[(&str, &str)] = &[
     ("/operations/monitoring", "MONITORING#queries"),
     ("/operations/runbooks/health-checks", "operations/runbooks/common-issues#health-checks"),
     (
         "/operations/runbooks/performance-troubleshooting",
         "operations/runbooks/common-issues#performance",
     ),
-    ("/operations/upgrade-0.3", "operations/upgrade#before-you-upgrade"),
 ];
 
 pub(crate) async fn index(call: ConsoleCall) -> HandlerResult {
@@ -78,7 +63,7 @@ pub(crate) async fn index(call: ConsoleCall) -> HandlerResult {
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let name = call.uri.path().splitn(4, '/').last();
-    if let Some((_, section)) = MOVED.iter().find(|(path, _)| path.strip_prefix('/') == name) {
+    if let Some((_, section)) = POINTERS.iter().find(|(path, _)| path.strip_prefix('/') == name) {
         return redirect(&manual_link(section));
     }
     let chapter = CHAPTERS.iter().find(|chapter| Some(chapter.name) == name).ok_or_else(|| {

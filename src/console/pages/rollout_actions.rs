@@ -114,8 +114,7 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
         "pause" => RolloutAction::Pause,
         "resume" => RolloutAction::Resume,
         "promote" | "propose-promotion" => RolloutAction::Promote,
-        // Pages rendered by older nodes submit the last spelling during a rolling upgrade.
-        "abort" | "propose-abort" | "propose-abortion" => RolloutAction::Abort,
+        "abort" | "propose-abort" => RolloutAction::Abort,
         _ => {
             let reason = "expected one of: advance, pause, resume, promote, abort";
             return Err(ServiceError::invalid("do", reason).into());

@@ -41,8 +41,8 @@ pub(crate) fn breaks_prompt(plan: &Plan) -> bool {
     outages(plan).any(|notice| notice.kind == NoticeKind::Conflict)
 }
 
-/// Renders the field with which a form requests a confirmation. Forms from older releases and
-/// scripts don't have it, so they keep working in one step.
+/// Renders the field with which a form requests a confirmation. A request without it, such as one
+/// from a script, is applied in one step.
 pub(crate) fn request(
     call: &ConsoleCall,
     namespace: &Namespace,

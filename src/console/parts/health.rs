@@ -73,15 +73,12 @@ impl Health {
             warning(format!("Replication is lagging on {nodes}"), meaning, "ReplicationLag")
         });
         let unknown =
-            self.nodes(|node| node.member.reachable && node.disk.is_none()).map(|nodes| {
-                let meaning = text(
-                    "A node doesn't share these if it has just started or runs an older release.",
-                );
-                warning(
-                    format!("Disk usage and backups are unknown for {nodes}"),
-                    meaning,
-                    "VersionSkew",
-                )
+            self.nodes(|node| node.member.reachable && node.disk.is_none()).map(|nodes| Banner {
+                is_critical: false,
+                title: text(format!("Disk usage and backups are unknown for {nodes}")),
+                explanation: text("A node doesn't share these if it has just started."),
+                actions: html! {},
+                runbook: "operations/runbooks/common-issues#health-checks".into(),
             });
         let banners = [
             availability,

@@ -58,7 +58,7 @@ pub(crate) async fn is_rollout(call: &ConsoleCall, entry: &Entry) -> Result<bool
     if entry.rollout_id().is_some() {
         return Ok(true);
     }
-    // Tombstones from older releases have no rollout ID.
+    // The stored tombstone of a rollout without a lifecycle has no rollout ID.
     let previous = call.entry(&Target::of(&entry.address), Some(entry.version - 1)).await?;
     Ok(previous.is_none_or(|previous| rollout(&previous).is_some()))
 }
@@ -91,7 +91,7 @@ pub(crate) fn list(caption: &str, rollouts: &[RolloutStatus]) -> Markup {
             (text(truncate(&typed(status, &status.comment), 200)))
             small { (relative_time(status.started_at_ms)) " by " (text(&status.started_by)) }
         };
-        // Rollouts from older releases get a new ID at each step, so their links omit the ID.
+        // A stored rollout without a lifecycle has a new ID at each step, so its link omits the ID.
         let name = name(&status.address, status.step.rollout_id());
         let steps = steps(&status.percent, &status.steps, &status.abort_on, status.guarded);
         [name, state(status), steps, comment]

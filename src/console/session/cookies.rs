@@ -19,7 +19,7 @@ pub(crate) struct Cookie {
 
 /// The session cookie, which contains a session token or the token that the user entered.
 pub(crate) const SESSION: Cookie = Cookie { suffix: Cow::Borrowed("") };
-/// The state of the latest OIDC sign-in. Nodes of older releases read only this cookie.
+/// Marks an OIDC sign-in that has just finished. Its name is also the prefix of the attempt cookies.
 pub(crate) const SSO_FLOW: Cookie = Cookie { suffix: Cow::Borrowed("-go") };
 
 /// Returns the cookie name, and a fallback that is accepted only on loopback, because Safari drops

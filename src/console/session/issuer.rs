@@ -104,11 +104,9 @@ async fn begin_attempt(
             let other_scopes = OTHER_SCOPES.iter().find(|(_, other)| *other == scopes);
             cookie.extend_pairs(other_scopes.map(|(name, _)| ("scopes", name)));
             let value = cookie.finish();
-            let mut cookies = vec![Cookie::for_attempt(&Attempt(&secret).state())];
-            cookies.extend((!service.supports_sessions()).then_some(SSO_FLOW));
-            let response = cookies.iter().fold(redirect(&address)?, |response, cookie| {
-                cookie.set(response, &value, Some(ATTEMPT_SECONDS), is_local(sign_in))
-            });
+            let attempt = Cookie::for_attempt(&Attempt(&secret).state());
+            let response =
+                attempt.set(redirect(&address)?, &value, Some(ATTEMPT_SECONDS), is_local(sign_in));
             let excess = Cookie::excess_attempts(headers);
             Ok(excess.iter().fold(response, |response, cookie| cookie.remove(response)))
         }
@@ -139,14 +137,12 @@ pub(crate) async fn callback(State(service): State<Service>, request: Request) -
     let (parts, _) = request.into_parts();
     let sign_in = configured(&service)?;
     let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes());
-    let cookie = match query.text("state") {
-        "" => Cookie::newest_attempt(&parts.headers),
-        state => Some(Cookie::for_attempt(state)),
-    };
-    let cookie = cookie.filter(|cookie| cookie.read(&parts.headers).is_some()).unwrap_or(SSO_FLOW);
+    let state = query.text("state");
+    let newest = if state.is_empty() { Cookie::newest_attempt(&parts.headers) } else { None };
+    let cookie = newest.unwrap_or_else(|| Cookie::for_attempt(state));
     let flow = Fields::parse(cookie.read(&parts.headers).unwrap_or_default().as_bytes());
     let attempt = Attempt(flow.text("secret"));
-    let is_ours = flow.has("secret") && attempt.state() == query.text("state");
+    let is_ours = flow.has("secret") && attempt.state() == state;
     let page = |status: StatusCode, reason: &str| {
         let page = (status, failure_page(&service, &flow, reason)).into_response();
         // Only clear cookies for our own flow, so that a link from another site can't sign the user

@@ -15,7 +15,6 @@ use crate::query::{self, QueryResult};
 use crate::rollouts::{Transition, lifecycle, rollout, stable_change, start_review, subject};
 use crate::sealed::Value;
 use crate::store::Reader;
-use crate::wire::COMMAND_FORMAT;
 
 /// Checks the writes of one command.
 pub(crate) struct Guard<'c> {
@@ -43,28 +42,18 @@ pub fn affected<R: Reader + ?Sized>(
     Ok(is_reached.then_some(scope.environment))
 }
 
-/// Checks some of a command's writes before it is submitted, with the latest rules even if their
-/// format isn't active. Returns the entries that bypass a policy, if only those rules would audit
-/// the command as a bypass.
+/// Checks some of a command's writes against the approval policies, before the command is submitted.
 pub fn check_ahead<R: Reader + ?Sized>(
     reader: &R,
     command: &Command,
     writes: &[(&Address, Option<&Value>)],
-) -> QueryResult<Vec<Address>> {
-    let bypassed = |meta: &Meta| {
-        let mut guard = Guard::new(command);
-        let mut addresses = Vec::new();
-        for &(address, value) in writes {
-            if guard.check(reader, meta, address, value)? {
-                addresses.push(address.clone());
-            }
-        }
-        QueryResult::Ok(addresses)
-    };
-    let active = query::meta(reader)?;
-    let addresses = bypassed(&Meta { active_format: COMMAND_FORMAT, ..active.clone() })?;
-    let is_audited_by_apply = !addresses.is_empty() && !bypassed(&active)?.is_empty();
-    Ok(if is_audited_by_apply { Vec::new() } else { addresses })
+) -> QueryResult<()> {
+    let meta = query::meta(reader)?;
+    let mut guard = Guard::new(command);
+    for &(address, value) in writes {
+        guard.check(reader, &meta, address, value)?;
+    }
+    Ok(())
 }
 
 fn bypass_need(address: &Address, environment: Environment) -> Need {

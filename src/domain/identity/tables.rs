@@ -9,10 +9,10 @@ use sha2::{Digest as _, Sha256};
 use super::{Binding, BindingKind, Block, Profile, User, UserId, UserKey, normalize_name};
 use crate::access::{Credential, Token};
 use crate::feature::Feature;
-use crate::query::{self, QueryResult};
+use crate::query::QueryResult;
 use crate::record::Record;
 use crate::store::{self, Order, Reader, StoreError};
-use crate::{keys, policy, wire};
+use crate::{keys, wire};
 
 /// The kind of value that an index row is filed under. The numbers are part of the stored keys.
 #[derive(Clone, Copy)]
@@ -194,10 +194,8 @@ pub fn users_with_subject<R: Reader + ?Sized>(
 
 /// Returns the subject token that was created for a user's name.
 pub fn subject_token<R: Reader + ?Sized>(reader: &R, name: &str) -> QueryResult<Option<Token>> {
-    let tokens = match query::meta(reader)?.supports(Feature::TokenOwners) {
-        false => policy::tokens(reader)?,
-        true => lookup(reader, keys::SUBJECT_TOKENS, Term::Name.hash("", name), wire::Token::read)?,
-    };
+    let tokens: Vec<Token> =
+        lookup(reader, keys::SUBJECT_TOKENS, Term::Name.hash("", name), wire::Token::read)?;
     let credential = Credential::Subject(normalize_name(name));
     Ok(tokens.into_iter().find(|token| token.credential == credential))
 }

@@ -32,7 +32,6 @@ const RESTORED: &str = "the cluster was restored from a backup";
 const AT_VERSION: &str = "the entry is at version";
 
 pub use details::{Evidence, PauseKind, RolloutDetails, check_ignored_tokens};
-pub use write::with_explicit_start;
 
 /// The number of earlier versions that are searched for a rollout that has no lifecycle.
 const LOOKBACK_VERSIONS: u64 = 100;

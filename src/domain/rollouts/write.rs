@@ -237,7 +237,7 @@ impl<'c> Lifecycles<'c> {
         let is_first_step = is_first_step(rollout);
         match (self.operation, repeated) {
             (Operation::Rollback(_), _) => reject("version", "this rollout"),
-            // An import of a file that an older CLI exported in the middle of a rollout.
+            // An import of a file that was exported in the middle of a rollout.
             (Operation::Txn(Txn { transition: None, .. }), None)
                 if !is_first_step && rollout.steps.contains(&rollout.share) =>
             {
@@ -249,28 +249,13 @@ impl<'c> Lifecycles<'c> {
             (Operation::Txn(Txn { step: Some(Step::Approve), .. }), _) if is_first_step => {
                 Ok(String::new())
             }
-            // Only older nodes submit this command. See `with_explicit_start`.
+            // A create-only write may be meant as a new start, so it is paused instead of rejected.
             (Operation::Set(Set { expected_version: Some(0), .. }), Some(id)) if is_first_step => {
                 Ok(format!("it repeats rollout {id}, which has ended"))
             }
             (_, Some(id)) => reject("value", &format!("rollout {id}")),
         }
     }
-}
-
-/// Turns a create-only write that repeats an ended rollout from its first step into an explicit start,
-/// because that is how the 0.2 CLI sends `rollout start`. Returns `None` for any other write.
-pub fn with_explicit_start<R: Reader + ?Sized>(reader: &R, set: &Set) -> QueryResult<Option<Txn>> {
-    let Some(rollout) = plan(&set.address, &set.value) else { return Ok(None) };
-    let is_restart = set.expected_version == Some(0)
-        && is_first_step(&rollout)
-        && query::meta(reader)?.supports(Feature::RolloutLifecycles)
-        && Ended::load(reader, &set.address)?.id_of(&fingerprint(&rollout)).is_some();
-    Ok(is_restart.then(|| Txn {
-        success: vec![TxnOp::Set(set.clone())],
-        transition: Some(Transition::Start),
-        ..Txn::default()
-    }))
 }
 
 fn is_first_step(rollout: &Rollout<'_>) -> bool {

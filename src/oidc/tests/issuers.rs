@@ -30,7 +30,7 @@ async fn each_issuer_has_its_own_keys_and_audience() {
 
     assert_eq!(verifier.verify(&sso_key.good_token()).await.unwrap().issuer, ISSUER);
     let job = verifier.verify(&token(&ci_key, CI, "jobs")).await.unwrap();
-    assert_eq!((&*job.issuer, job.groups, job.roles), (CI, vec!["editor".to_owned()], vec![]));
+    assert_eq!((&*job.issuer, job.groups), (CI, vec!["editor".to_owned()]));
     for (token, expected) in [
         (token(&ci_key, ISSUER, AUDIENCE), JwtError::SignatureWrong),
         (token(&ci_key, CI, AUDIENCE), JwtError::AudienceWrong),

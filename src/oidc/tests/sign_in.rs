@@ -61,7 +61,8 @@ impl Provider {
 
     async fn sign_in(&self, mut claims: Value) -> Result<JwtIdentity, SignInError> {
         let (sign_in, attempt) = (self.verifier.sign_in().unwrap(), Attempt("random"));
-        claims["nonce"] = json!(field(&sign_in.address(&attempt, None).await.unwrap(), "nonce"));
+        let url = sign_in.authorization_url(&attempt, Scopes::Default, None).await.unwrap();
+        claims["nonce"] = json!(field(&url, "nonce"));
         Ok(sign_in.complete(&self.verifier, &attempt, &self.token(&claims)).await?.identity)
     }
 }
@@ -143,11 +144,13 @@ async fn rejects_id_token_of_another_client_as_bearer_token() {
 }
 
 #[tokio::test]
-async fn redeem_returns_the_verified_id_token() {
+async fn complete_returns_the_verified_id_token() {
     let provider = Provider::start(json!({"sub": "u1"})).await;
     let (sign_in, attempt) = (provider.verifier.sign_in().unwrap(), Attempt("random"));
-    let nonce = field(&sign_in.address(&attempt, None).await.unwrap(), "nonce");
+    let url = sign_in.authorization_url(&attempt, Scopes::Default, None).await.unwrap();
+    let nonce = field(&url, "nonce");
     let token = provider.token(&json!({"nonce": nonce}));
-    assert_eq!(sign_in.redeem(&provider.verifier, &attempt, &token).await.unwrap(), token);
-    assert!(sign_in.redeem(&provider.verifier, &Attempt("other"), &token).await.is_err());
+    let signed_in = sign_in.complete(&provider.verifier, &attempt, &token).await.unwrap();
+    assert_eq!(signed_in.id_token, token);
+    assert!(sign_in.complete(&provider.verifier, &Attempt("other"), &token).await.is_err());
 }

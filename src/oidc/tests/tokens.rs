@@ -8,7 +8,10 @@ async fn accepts_all_supported_key_types() {
     let (verifier, _file) = from_file(&set(&keys.each_ref()), NO_REFRESH);
     for key in &keys {
         let identity = verifier.verify(&key.good_token()).await.unwrap();
-        assert_eq!((identity.subject.as_str(), identity.roles), ("ann", vec!["editor".to_owned()]));
+        assert_eq!(
+            (identity.subject.as_str(), identity.groups),
+            ("ann", vec!["editor".to_owned()])
+        );
         let left_s = i64::try_from(identity.expires_at_ms / 1_000).unwrap() - now_s();
         assert!((600..=661).contains(&left_s), "{left_s}");
     }

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 
 use llm_config_archive::{ArchiveError, Manifest, Summary, Writer};
 use llm_config_domain::store::DOMAIN_FIRST;
-use llm_config_domain::{Feature, Reader, StoreError, key_ring, query};
+use llm_config_domain::{Reader, StoreError, key_ring, query};
 use thiserror::Error;
 
 use crate::format::codec::log_id_to_proto;
@@ -82,8 +82,7 @@ pub(crate) fn voters(position: &SnapshotMeta) -> BTreeMap<u64, String> {
     membership.voter_ids().map(|id| (id, address(&id))).collect()
 }
 
-/// Writes all records in `view` to `out`. `compress` has no effect while the cluster can still be
-/// downgraded. This function blocks.
+/// Writes all records in `view` to `out`. This function blocks.
 pub(crate) fn write(
     view: &View,
     node_id: u64,
@@ -91,8 +90,6 @@ pub(crate) fn write(
     compress: bool,
     out: &mut dyn Write,
 ) -> Result<Summary, BackupError> {
-    let meta = query::meta(view).map_err(|error| BackupError::Storage(error.to_string()))?;
-    let compress = compress && meta.supports(Feature::BackupCopies);
     let start = if compress { Writer::compressed } else { Writer::new };
     let mut writer =
         start(out, &manifest(view, node_id, created_at_ms)?).map_err(BackupError::Output)?;

@@ -24,9 +24,6 @@ pub struct RestoreReceipt {
     /// The sequence number of the backup's last audit record, or 0 if it has none.
     #[prost(uint64, tag = "3")]
     pub last_audit_record: u64,
-    /// The backup's record format.
-    #[prost(uint32, tag = "4")]
-    pub record_format: u32,
 }
 
 impl RestoreReceipt {

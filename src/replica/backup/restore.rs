@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use llm_config_archive::{ArchiveError, Reader, Summary, verify_restorable};
 use llm_config_domain::query;
-use llm_config_domain::restore::{adopt, jump_offline, target_voters};
+use llm_config_domain::restore::{adopt, target_voters};
 use openraft::impls::BasicNode;
 use openraft::vote::RaftLeaderId as _;
 use prost::Message as _;
@@ -72,8 +72,6 @@ pub struct Restored {
     pub revision: u64,
     /// A summary of the restored backup.
     pub source: Summary,
-    /// The backup's record format.
-    pub record_format: u8,
     /// The old cluster's target size, which the new cluster doesn't inherit.
     pub dropped_target: Option<u32>,
 }
@@ -100,8 +98,7 @@ const IDENTITY: &str = "identity";
 pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, StartError> {
     check(target)?;
     check_empty(&target.data_dir, archive)?;
-    let (source, record_format) =
-        verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
+    let (source, _) = verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
     let plan = Plan::new(archive, source, target)?;
     let directory = Directory::lock(&target.data_dir)?;
     // Check again now that the lock keeps other processes from writing to the directory.
@@ -127,7 +124,6 @@ pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, Start
         node_id: target.node_id,
         revision: plan.source.manifest.revision,
         source: plan.source,
-        record_format,
         dropped_target,
     })
 }
@@ -325,7 +321,6 @@ fn build(staging: &Arc<Directory>, plan: &Plan<'_>) -> Result<Option<u32>, Resto
         previous_cluster_id: plan.source.manifest.cluster_id.clone(),
         revision: plan.source.manifest.revision,
         last_audit_record: meta.audit.next.saturating_sub(1),
-        record_format: meta.record_format().into(),
     };
     staging.write_file(RECEIPT, &receipt.encode_to_vec())?;
     let snapshot = snapshot::checkpoint(staging, &state)?;
@@ -368,17 +363,7 @@ fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<Option<u32>, Resto
         return Err(mismatch("the file changed while it was being read".into()).into());
     }
     batch.write()?;
-    let mut meta = query::meta(state).map_err(|error| mismatch(error.to_string()))?;
-    if !meta.is_restore_pending {
-        // A single member's clock is the cluster's. Several members can only agree on the time in the
-        // backup.
-        let time_ms = match plan.position.last_membership.nodes().count() {
-            1 => crate::wall_clock_ms(),
-            _ => plan.source.manifest.created_at_ms,
-        };
-        let (key, record) = jump_offline(&mut meta, time_ms);
-        batch.put(key, record)?;
-    }
+    let meta = query::meta(state).map_err(|error| mismatch(error.to_string()))?;
     let record = applied_record(&plan.position, meta.record_format());
     batch.put(Bytes::from_static(APPLIED_KEY), record)?;
     batch.write()?;

@@ -87,7 +87,7 @@ impl Attempt {
             Self::NotProposed(
                 ProposeError::NoLeader
                 | ProposeError::NotReady
-                | ProposeError::OlderMember
+                | ProposeError::Migrating
                 | ProposeError::NotFinalized
                 | ProposeError::Failed(_),
             ) => rejection(Reason::NotLeader, String::new()),

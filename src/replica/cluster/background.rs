@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    Applied, BootstrapCluster, Command, Feature, Node as Registration, Operation, Rejection, query,
+    Applied, BootstrapCluster, Command, Node as Registration, Operation, Rejection, query,
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
@@ -18,7 +18,8 @@ use uuid::Uuid;
 use crate::cluster::ping::ping_node;
 use crate::cluster::{
     bootstrap, comparison, confirmed, election, full_disk, hung_disk, leader_change,
-    leader_failure, lineage, links, log_retention, lost_files, membership, resign, sweep, upgrade,
+    leader_failure, lineage, links, log_retention, lost_files, membership, migration, resign,
+    sweep,
 };
 use crate::error::StartError;
 use crate::node::Node;
@@ -55,8 +56,7 @@ impl BackgroundTasks {
                 identity_written = identity_written || self.write_identity();
                 self.check_own_removal();
                 if self.node.leads() && self.node.local.state.cluster_id().is_none() {
-                    // The ping activates the latest format if every member supports it. Do that
-                    // first, because the cluster accepts writes as soon as it has an ID.
+                    // The ping activates the base format, which every other command needs.
                     last_ping = Some(Instant::now());
                     self.ping().await;
                     self.propose_cluster_id().await;
@@ -172,8 +172,7 @@ impl BackgroundTasks {
     async fn limit_change_log(&self) {
         let Some(entries) = self.node.local.tuning.change_log_entries_max else { return };
         let Ok(meta) = query::meta(&self.node.local.state.view()) else { return };
-        let is_due = meta.supports(Feature::DeletedHistory)
-            && meta.history.change_log_entries_max != Some(entries);
+        let is_due = meta.history.change_log_entries_max != Some(entries);
         if is_due && self.node.leads() {
             self.propose(Operation::LimitChangeLog(entries)).await;
         }
@@ -257,7 +256,9 @@ impl BackgroundTasks {
         }
         if !members.is_empty() {
             let responses = replies.iter().map(|reply| reply.as_ref().ok());
-            self.upgrade(&peers.into_iter().zip(responses).collect()).await;
+            let replies = peers.into_iter().zip(responses).collect();
+            self.node.local.upgrade.lock().observe(&replies, Instant::now());
+            migration::activate(&self.node, &replies).await;
         }
     }
 
@@ -292,20 +293,6 @@ impl BackgroundTasks {
         // A round that began before the replay ended may have missed the peers that made it possible.
         let is_settled = replay != Replay::Running && replay == *self.replay.borrow();
         local.clocks.set_guess_settled(is_settled);
-    }
-
-    /// Updates the upgrade timer, and activates a format that needs no finalization once every member
-    /// can decode it.
-    async fn upgrade(&self, replies: &upgrade::Replies<'_>) {
-        let local = &self.node.local;
-        local.upgrade.lock().observe(replies, Instant::now());
-        let format = local.upgrade.lock().automatic_format(replies, local.state.active_format());
-        if let Some(format) = format.filter(|_| self.node.leads())
-            && let Some(Applied { result: Ok(_), .. }) =
-                self.propose(Operation::Upgrade(format)).await
-        {
-            tracing::info!(format, "upgraded cluster command format");
-        }
     }
 
     /// Waits until the entries that are in the log when a leader makes contact have been applied or

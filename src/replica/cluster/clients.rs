@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use llm_config_proto::internal as pb;
-use tonic::Code;
 
 use crate::node::Node;
 
@@ -23,9 +22,6 @@ pub(crate) async fn fetch(
     let request = node.request(id, pb::ClientsRequest { query }, TIMEOUT);
     match tokio::time::timeout(TIMEOUT, peer.clients(request)).await {
         Ok(Ok(reply)) => Ok(reply.into_inner().list),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            Err("this node's version does not support client reports; upgrade the node".into())
-        }
         Ok(Err(_)) | Err(_) => Err("no response".into()),
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! A node has *diverged* if a majority of voters agree on a digest that differs from the node's. A
 //! diverged node stops permanently. Its peers also reject its vote requests and snapshots, in case
-//! it runs an older release that does not stop. If no majority agrees, the mismatch is *undecided*.
+//! it has not stopped yet. If no majority agrees, the mismatch is *undecided*.
 //! The affected nodes keep running but don't send snapshots, because copying the incorrect state
 //! could create a majority that outvotes the correct one.
 
@@ -172,7 +172,7 @@ async fn start_idle_periods(node: &Arc<Node>, interval: Duration) {
         if meta.cluster_id.is_some()
             && period(node.local.clocks.now_ms()) > period(meta.last_time_ms)
         {
-            // Compacting to revision 0 is a no-op that every release can apply. Errors are retried
+            // Compacting to revision 0 is a no-op . Errors are retried
             // on the next iteration.
             let command = Command::new("system", Operation::Compact(Compact { revision: 0 }));
             drop(propose::propose(node, &command.into(), Instant::now() + PROPOSE_TIMEOUT).await);

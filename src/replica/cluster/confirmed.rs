@@ -116,7 +116,6 @@ pub(crate) fn rejects_request(node: &Node, source: u64, metadata: &MetadataMap) 
     if is_new {
         return false;
     }
-    // Release 0.4 sends no position.
     let bytes = metadata.get_bin(METADATA_KEY).and_then(|value| value.to_bytes().ok());
     let disk = bytes.and_then(|bytes| pb::confirmed::Disk::decode(bytes).ok());
     disk.is_some_and(|disk| stop_if_stale(node, source, disk_from_proto(disk)))

@@ -21,7 +21,7 @@ pub(crate) fn publish(node: &Node, members: &Members) {
         let has_room = |id: &u64| members[id].responds && members[id].has_room_beyond(member);
         let majority_has_room =
             voters.is_majority(&members.keys().copied().filter(has_room).collect());
-        member.seat.votes() && !member.is_older_release && majority_has_room
+        member.seat.votes() && majority_has_room
     };
     let ids = members.iter().filter(|(_, member)| can_pause(member)).map(|(id, _)| *id);
     *node.local.smaller_quotas.lock() = ids.collect();

@@ -150,7 +150,6 @@ impl<'a> Probe<'a> {
 
     async fn call(&self, client: &mut PeerClient, padding: &[u8]) -> Result<(), String> {
         let Self { node, id, timeout, .. } = *self;
-        // An older release treats the call as a ping.
         let message = ping::request(node);
         let mut request = node.request(id, message, timeout * 2);
         let padding = MetadataValue::try_from(padding).map_err(|error| error.to_string())?;

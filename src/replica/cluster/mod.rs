@@ -8,6 +8,8 @@
 //! node ID is permanently bound to that directory: a voter that loses its disk also loses its
 //! voting record, so it must rejoin with a new ID.
 //!
+//! **Migration** ([`migration`]). A cluster below the base format activates it before any other write.
+//!
 //! **Membership** ([`membership`]). The leader executes one membership change at a time. A new node
 //! joins as a learner and is promoted to voter once it has caught up. A node is marked as removed
 //! in the state machine before it leaves the Raft membership. Changes are idempotent: completed
@@ -50,6 +52,7 @@ pub(crate) mod links;
 pub(crate) mod log_retention;
 pub(crate) mod lost_files;
 pub(crate) mod membership;
+pub(crate) mod migration;
 pub(crate) mod ping;
 pub(crate) mod reports;
 pub(crate) mod resign;

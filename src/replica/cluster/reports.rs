@@ -14,8 +14,6 @@ use crate::node::Node;
 
 /// How long a [`NodeReport`] is shown. Peers are pinged every second, or less often while one hangs.
 const TTL: Duration = Duration::from_secs(10);
-/// The command format of the first release that announces its exit and pauses at its quota.
-const FITNESS_FORMAT: u8 = 9;
 
 #[derive(Default)]
 pub(crate) struct Reports(Mutex<BTreeMap<u64, Peer>>);
@@ -31,7 +29,7 @@ struct Peer {
 }
 
 impl Reports {
-    /// Records the response to a ping. A field that an older release omits is no failure.
+    /// Records the response to a ping.
     pub(crate) fn record(&self, id: u64, reply: &IdentifyReply, has_wrong_clock: bool) {
         let progress = reply.progress.unwrap_or_default();
         let evidence = Evidence {
@@ -42,7 +40,6 @@ impl Reports {
             is_quota_full: reply.quota_full,
             is_stopping: reply.stop_state() != StopState::Running,
             has_wrong_clock,
-            is_older_release: reply.command_format < FITNESS_FORMAT.into(),
             unreachable: reply.unreachable.iter().copied().collect(),
             ..Evidence::default()
         };

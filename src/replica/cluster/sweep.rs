@@ -1,10 +1,10 @@
 //! Frees the replicated data that deleting entries doesn't remove: audit records, idempotency keys
-//! and purged history. The same commands index the audit records that an older release wrote.
+//! and purged history. The same commands index the audit records from before format 6.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Command, Feature, Operation, query, sweep};
+use llm_config_domain::{Command, Operation, query, sweep};
 
 use crate::cluster::discard::deleted_entries;
 use crate::node::Node;
@@ -22,7 +22,7 @@ pub(super) const ACTOR: &str = "system";
 pub(crate) async fn watch(node: &Arc<Node>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if node.leads() && Feature::AuditIndex.is_in(node.local.state.active_format()) {
+        if node.leads() {
             let is_full = node.blocks_writes() || node.full_peer().is_some();
             deleted_entries::enforce_share(node).await;
             sweep_backlog(node, is_full).await;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{COMMAND_FORMAT, LAST_AUTOMATIC_FORMAT};
+use llm_config_domain::COMMAND_FORMAT;
 use llm_config_proto::internal::identify_reply::StopState;
 use llm_config_proto::internal::{IdentifyReply, UpgradeTimer};
 
@@ -41,8 +41,6 @@ impl UpgradeStatus {
 #[derive(Debug)]
 pub(crate) struct Upgrade {
     delay: Option<Duration>,
-    /// Whether this process helped to bootstrap the cluster and has never seen an older member.
-    is_new_cluster: bool,
     /// How long every member has run this release, or `None` until the peers have reported theirs.
     elapsed: Option<Duration>,
     /// The time of the previous round, if it had no blockers.
@@ -52,9 +50,9 @@ pub(crate) struct Upgrade {
 }
 
 impl Upgrade {
-    pub(crate) fn new(delay: Option<Duration>, is_new_cluster: bool) -> Self {
+    pub(crate) fn new(delay: Option<Duration>) -> Self {
         let blockers = vec!["this node has not contacted the other members yet".into()];
-        Self { delay, is_new_cluster, elapsed: None, last_round: None, blockers, finalize_in: None }
+        Self { delay, elapsed: None, last_round: None, blockers, finalize_in: None }
     }
 
     /// Records a round of pings.
@@ -64,7 +62,7 @@ impl Upgrade {
         let lowest = timers().filter_map(|timer| timer.elapsed_ms).min().map(Duration::from_millis);
         self.elapsed = self.elapsed.or(lowest);
         if responses().any(|reply| reply.command_format < COMMAND_FORMAT.into()) {
-            (self.elapsed, self.is_new_cluster) = (Some(Duration::ZERO), false);
+            self.elapsed = Some(Duration::ZERO);
         }
         self.blockers = blockers(replies);
         if !self.blockers.is_empty() {
@@ -81,16 +79,6 @@ impl Upgrade {
             })
         });
         self.finalize_in = delay.map(|delay| delay.saturating_sub(lowest.unwrap_or(own).min(own)));
-    }
-
-    /// Returns the format that the leader activates without finalization, if every member supports it.
-    pub(crate) fn automatic_format(&self, replies: &Replies<'_>, active_format: u8) -> Option<u8> {
-        let is_new = self.is_new_cluster && active_format == 0;
-        let format = if is_new { COMMAND_FORMAT } else { LAST_AUTOMATIC_FORMAT };
-        let is_supported = replies
-            .values()
-            .all(|reply| reply.is_some_and(|reply| reply.command_format >= format.into()));
-        (is_supported && format > active_format).then_some(format)
     }
 
     pub(crate) fn timer(&self) -> UpgradeTimer {
@@ -146,7 +134,7 @@ mod tests {
 
     #[test]
     fn timer_counts_only_while_every_member_runs_this_release() {
-        let (mut upgrade, start) = (Upgrade::new(DELAY, false), Instant::now());
+        let (mut upgrade, start) = (Upgrade::new(DELAY), Instant::now());
         let current = |elapsed_s, delay_s| Some(peer(COMMAND_FORMAT, elapsed_s, delay_s));
         for (case, time_s, reply, remaining_s) in [
             ("continues after a restart", 0, current(60, Some(100)), Some(40)),
@@ -157,38 +145,14 @@ mod tests {
             ("uses the longest delay", 900, current(99, Some(200)), Some(135)),
             ("uses the lowest count", 900, current(1, Some(1)), Some(99)),
             ("is off on one member", 900, current(99, None), None),
-            ("sees a downgrade", 901, Some(peer(6, 0, None)), None),
+            ("sees a downgrade", 901, Some(peer(COMMAND_FORMAT - 1, 0, None)), None),
             ("starts over", 902, current(99, Some(100)), Some(100)),
         ] {
             upgrade.observe(&[(2, reply.as_ref())].into(), start + Duration::from_secs(time_s));
             assert_eq!(
-                upgrade.status(6).finalize_in,
+                upgrade.status(COMMAND_FORMAT - 1).finalize_in,
                 remaining_s.map(Duration::from_secs),
                 "{case}"
-            );
-        }
-    }
-
-    #[test]
-    fn only_a_new_cluster_skips_finalization() {
-        let newest = Some(COMMAND_FORMAT);
-        for (is_new, active, peer_format, expected) in [
-            (true, 0, newest, newest),
-            (true, 0, None, None),
-            (true, 0, Some(6), Some(6)),
-            (true, 6, newest, None),
-            (false, 0, newest, Some(6)),
-            (false, 4, Some(4), None),
-            (false, 6, newest, None),
-        ] {
-            let (mut upgrade, reply) =
-                (Upgrade::new(DELAY, is_new), peer_format.map(|format| peer(format, 0, None)));
-            let replies = [(2, reply.as_ref())].into();
-            upgrade.observe(&replies, Instant::now());
-            assert_eq!(
-                upgrade.automatic_format(&replies, active),
-                expected,
-                "{is_new} {active} {peer_format:?}"
             );
         }
     }

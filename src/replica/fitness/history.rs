@@ -121,8 +121,7 @@ impl History {
 
 impl Record {
     fn update_phase(&mut self, member: &Evidence, verdict: Verdict) {
-        let is_leaving = member.is_stopping || (member.is_older_release && !member.responds);
-        if is_leaving {
+        if member.is_stopping {
             // A restart doesn't erase a failure, because the fault may still be there.
             if self.failures.is_none() {
                 self.phase = Phase::Away;

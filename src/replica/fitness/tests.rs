@@ -91,16 +91,6 @@ fn restart_does_not_erase_a_failure() {
 }
 
 #[test]
-fn older_release_restarts_without_announcing_it() {
-    let mut cluster = Cluster::new();
-    cluster.node(3).is_older_release = true;
-    cluster.node(3).responds = false;
-    cluster.after(5);
-    cluster.node(3).responds = true;
-    assert_eq!(cluster.after(1)[2], Fit);
-}
-
-#[test]
 fn time_without_a_majority_counts_against_no_one() {
     let mut cluster = Cluster::new();
     (2..=4).for_each(|id| cluster.node(id).responds = false);

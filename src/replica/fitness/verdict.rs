@@ -96,8 +96,6 @@ pub struct Evidence {
     pub is_quota_full: bool,
     pub is_stopping: bool,
     pub has_wrong_clock: bool,
-    /// Whether the member runs 0.5 or older, which neither announces its exit nor pauses at its quota.
-    pub is_older_release: bool,
     /// The members that this member can't connect to.
     pub unreachable: BTreeSet<u64>,
 }

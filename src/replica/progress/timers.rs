@@ -45,7 +45,7 @@ pub(super) struct Leadership {
 pub(super) struct Follower {
     pub(super) is_running: bool,
     pub(super) matched: u64,
-    /// A counter that changes while the member works. `None` if the member doesn't report one.
+    /// A counter that changes while the member works. `None` until the member has reported one.
     pub(super) activity: Option<u64>,
 }
 
@@ -185,7 +185,7 @@ impl Timers {
             let (activity, unchanged) = wait.activity.entry(id).or_default();
             let is_unchanged = std::mem::replace(activity, follower.activity) == follower.activity;
             let is_idle = unchanged.update(is_unchanged, self.tick) >= timeout;
-            // An older release may be receiving a large entry without saying so.
+            // A member that hasn't responded yet may be receiving a large entry.
             let may_be_receiving = !is_idle || follower.activity.is_none();
             let has_entry = follower.matched >= wait.index;
             if has_entry || (follower.is_running && may_be_receiving && !is_too_slow) {
@@ -261,7 +261,7 @@ mod tests {
         let receiving = |received| Observation { received, ..missing_one_write() };
         assert_eq!(first_behind(receiving), Some(60));
         assert_eq!(first_stall(|tick| leader(1, Some(tick))), Some(60));
-        assert_eq!(first_stall(|_| leader(1, None)), Some(60), "node 2 runs an older release");
+        assert_eq!(first_stall(|_| leader(1, None)), Some(60), "node 2 hasn't responded yet");
     }
 
     #[test]

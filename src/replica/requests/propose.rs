@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use llm_config_domain::limits::COMMAND_BYTES_MAX;
-use llm_config_domain::{Applied, CheckedCommand, Command, LAST_AUTOMATIC_FORMAT, Operation};
+use llm_config_domain::{Applied, BASE_FORMAT, CheckedCommand, Command, Operation};
 use openraft::errors::ClientWriteError;
 
 use crate::batch::write::{Admitted, Attempt, Write};
@@ -89,19 +89,19 @@ pub(crate) async fn propose(
     }
 }
 
-/// Rejects a command that a member running an older release could not decode. `active_format` is
-/// the cluster's active command format, or 0 if the cluster predates format versions.
+/// Rejects a command that the cluster's active format doesn't allow. The service only knows the rules
+/// of the base format and above, and a member may be unable to decode a newer format.
 fn check_format(command: &Command, active_format: u8) -> Result<(), ProposeError> {
-    const LEGACY_FORMAT: u8 = 2;
-    // An upgrade is only proposed once every member can decode it.
-    let is_upgrade = matches!(command.operation, Operation::Upgrade(_));
-    if is_upgrade || command.format() <= active_format.max(LEGACY_FORMAT) {
+    if matches!(command.operation, Operation::Upgrade(_)) {
         return Ok(());
     }
-    match command.format() {
-        ..=LAST_AUTOMATIC_FORMAT => Err(ProposeError::OlderMember),
-        _ => Err(ProposeError::NotFinalized),
+    if active_format < BASE_FORMAT {
+        return Err(ProposeError::Migrating);
     }
+    if command.format() > active_format {
+        return Err(ProposeError::NotFinalized);
+    }
+    Ok(())
 }
 
 /// Returns the error to report. If any attempt may have been appended, the outcome is unknown
@@ -170,48 +170,18 @@ pub(crate) async fn on_leader(
 
 #[cfg(test)]
 mod tests {
-    use llm_config_domain::{JsonValue, Key, Namespace, PutSchema};
-
     use super::*;
 
     #[test]
-    fn rejects_command_newer_than_active_format() {
-        let schema = |key| {
-            Operation::PutSchema(PutSchema {
-                namespace: Namespace::parse("shop").unwrap(),
-                key: Key::parse(key).unwrap(),
-                schema: JsonValue::parse(b"{}").unwrap(),
-                expected_version: None,
-                comment: String::new(),
-            })
-        };
-        let is_rejected = |operation, active_format| {
-            check_format(&Command::new("a", operation), active_format).is_err()
-        };
-        assert!(is_rejected(schema("model/*"), 0), "only format 3 has shared schemas");
-        assert!(!is_rejected(schema("model/*"), 3));
-        assert!(!is_rejected(schema("model/chat"), 0));
-        assert!(
-            !is_rejected(Operation::Upgrade(3), 0),
-            "an upgrade must be allowed under the old format"
-        );
-    }
-
-    #[test]
-    fn newest_format_needs_finalization() {
-        let event = llm_config_domain::AuditEvent {
-            kind: llm_config_domain::AuditKind::ClusterFinalize,
-            actor: "a".into(),
-            principal: String::new(),
-            source: String::new(),
-            request_id: String::new(),
-            node: 1,
-            targets: Vec::new(),
-            comment: String::new(),
-            detail: String::new(),
-        };
-        let command = Command::new("a", Operation::Record(vec![event]));
-        assert_eq!(check_format(&command, 6), Err(ProposeError::NotFinalized));
-        assert_eq!(check_format(&command, 7), Ok(()));
+    fn only_an_upgrade_is_allowed_below_the_base_format() {
+        let check = |operation, format| check_format(&Command::new("a", operation), format);
+        for format in 0..BASE_FORMAT {
+            assert_eq!(
+                check(Operation::LiftBan("192.0.2.1".into()), format),
+                Err(ProposeError::Migrating)
+            );
+            assert_eq!(check(Operation::Upgrade(BASE_FORMAT), format), Ok(()));
+        }
+        assert_eq!(check(Operation::LiftBan("192.0.2.1".into()), BASE_FORMAT), Ok(()));
     }
 }

@@ -23,13 +23,25 @@ use crate::types::Vote;
 
 /// Waits until this node's state includes every write that was acknowledged before the call.
 pub(crate) async fn linearizable(node: &Arc<Node>, deadline: Instant) -> Result<(), ReadError> {
+    let index = read_index(node, deadline).await?;
+    wait_applied(node, index, deadline).await
+}
+
+/// Like [`linearizable`], but doesn't wait for the first command of a restored cluster.
+pub(crate) async fn apply_committed(node: &Arc<Node>, deadline: Instant) -> Result<(), ReadError> {
+    let index = read_index(node, deadline).await?;
+    wait(node, deadline, 0, |progress| progress.index >= index).await
+}
+
+/// Returns an index that covers every acknowledged write.
+async fn read_index(node: &Arc<Node>, deadline: Instant) -> Result<u64, ReadError> {
     loop {
         if let Some(failure) = node.local.failure() {
             return Err(ReadError::Failed(failure.to_string()));
         }
         let confirmation = node.reads.submit((), 0, |batch| run_round(Arc::clone(node), batch));
         match tokio::time::timeout_at(deadline.into(), confirmation).await {
-            Ok(Ok(Some(index))) => return wait_applied(node, index, deadline).await,
+            Ok(Ok(Some(index))) => return Ok(index),
             Ok(Ok(None) | Err(_)) if Instant::now() < deadline => {
                 node.wait_for_leader(None, deadline).await;
                 tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,8 +1,7 @@
 //! Forwards writes over one open stream to the leader.
 //!
 //! A call per batch costs headers, timers and several tasks on both nodes. Writes only use such calls
-//! ([`super::forward`]) while no stream is open, so none waits for a stream, and a leader without
-//! streams still works.
+//! ([`super::forward`]) while no stream is open, so none waits for a stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use llm_config_proto::internal as pb;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::forward;
 use crate::batch::write::{Attempt, Write};
@@ -158,23 +157,17 @@ pub(crate) async fn maintain(node: Arc<Node>) {
     loop {
         while closing.try_join_next().is_some() {}
         leader_changed.mark_unchanged();
-        let mut retries = false;
-        if let Some((leader, address)) = node.leader()
-            && leader != node.local.node_id()
+        let leader = node.leader().filter(|(leader, _)| *leader != node.local.node_id());
+        let is_follower = leader.is_some();
+        if let Some((leader, address)) = leader
+            && let Ok(mut session) = Session::open(&node, leader, address).await
         {
-            match Session::open(&node, leader, address).await {
-                Ok(mut session) => {
-                    session.serve().await;
-                    closing.spawn(session.finish());
-                    retries = true;
-                }
-                // Upgrading the leader takes a restart, and therefore an election.
-                Err(status) => retries = status.code() != Code::Unimplemented,
-            }
+            session.serve().await;
+            closing.spawn(session.finish());
         }
         tokio::select! {
             _ = leader_changed.changed() => {}
-            () = tokio::time::sleep(node.local.tuning.election_timeout()), if retries => {}
+            () = tokio::time::sleep(node.local.tuning.election_timeout()), if is_follower => {}
         }
     }
 }

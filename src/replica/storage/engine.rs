@@ -1,7 +1,7 @@
 //! The storage interface beneath the Raft log: an ordered map with atomic batch writes.
 //!
 //! It is implemented by [`super::segments`], and by [`super::format_1`] for data directories
-//! created by release 0.2.
+//! in format 1.
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,8 +1,7 @@
-//! Support for format 1 data directories, written by release 0.2, which store the log in RocksDB.
+//! Reads format 1 data directories, which store the log in RocksDB.
 //!
-//! To allow a rollback to 0.2, a node keeps this format until every member runs a newer release. On
-//! the next startup, it migrates the log to [`segments`]. The format in the identity file
-//! determines which of the two logs is authoritative.
+//! A node migrates the log to [`segments`] at startup. The format in the identity file determines
+//! which of the two logs is authoritative.
 //!
 //! RocksDB is configured to fail on open if a record in the middle of its WAL is corrupt, because
 //! the default recovery mode would silently drop everything after that record. A torn write at the
@@ -14,7 +13,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use llm_config_domain::Feature;
 use rocksdb::{DB, DBCompressionType, DBRecoveryMode, Options, ReadOptions, WriteOptions};
 
 use super::directory::{Directory, Identity, is_dir};
@@ -31,18 +29,14 @@ const CURRENT: &str = "CURRENT";
 /// The number of entry bytes to copy per batch.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Opens the log in a data directory. `command_format` is the cluster's active command format.
+/// Opens the log in a data directory.
 pub(crate) fn open_log(
     directory: &Arc<Directory>,
     identity: &mut Identity,
-    command_format: u8,
 ) -> io::Result<Arc<dyn Engine>> {
     let log_dir = directory.log();
     if identity.format < DIRECTORY_FORMAT {
         let old = RocksEngine::open(Arc::clone(directory))?;
-        if !Feature::LogSegments.is_in(command_format) {
-            return Ok(Arc::new(old));
-        }
         let result = copy(&old, directory);
         if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
             remove_copy(&log_dir)?;
@@ -145,14 +139,14 @@ fn log_options() -> Options {
 }
 
 /// A log engine backed by RocksDB.
-struct RocksEngine {
+pub(crate) struct RocksEngine {
     db: DB,
     // Declared after `db` so that the directory stays locked until the database is closed.
     directory: Arc<Directory>,
 }
 
 impl RocksEngine {
-    fn open(directory: Arc<Directory>) -> io::Result<Self> {
+    pub(crate) fn open(directory: Arc<Directory>) -> io::Result<Self> {
         let path = directory.log();
         for torn_end in wal::torn_ends(&path)? {
             torn_end.truncate()?;

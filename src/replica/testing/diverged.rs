@@ -67,7 +67,7 @@ async fn diverged_node_stops_when_store_is_idle() {
     eventually("all nodes report the divergence", all_report_divergence).await;
     assert_eq!(cluster.node(3).readings().state_agreed_at_ms, None);
 
-    // The process would normally exit at this point. Here it keeps running, as an older release
+    // The process would normally exit at this point. Here it keeps running, as a slow process
     // would.
     let transfer = retry(cluster.node(1), MemberChange::TransferLeader { to: Some(3) }).await;
     assert!(transfer.unwrap_err().to_string().contains("diverged"));

@@ -102,6 +102,18 @@ mod tests {
     }
 
     #[test]
+    fn any_record_prevents_an_empty_cluster() {
+        let records = [
+            json!({}),
+            json!({"data": {RESTORED_FROM: "a"}}),
+            json!({"data": {IGNORED_RESTORE: "a"}}),
+        ];
+        for record in records {
+            assert_eq!(decide(Some(&record), ""), Action::Adopt, "{record}");
+        }
+    }
+
+    #[test]
     fn restores_each_backup_once() {
         assert_eq!(decide(None, "a"), Action::Bootstrap);
         assert_eq!(after(Event::Running, "a"), Action::Bootstrap);

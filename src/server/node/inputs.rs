@@ -113,9 +113,9 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use clap::{Args as _, Command, FromArgMatches as _};
+    use llm_config_service::settings::Flags;
 
     use super::*;
-    use crate::settings::Flags;
 
     #[tokio::test]
     async fn rehearsal_does_not_repeat_the_warnings_of_a_start() {
@@ -135,7 +135,8 @@ mod tests {
         ];
         let matches = Flags::augment_args(Command::new("serve")).get_matches_from(arguments);
         let flags = Flags::from_arg_matches(&matches).unwrap();
-        let settings = Settings::load(flags, &matches, None).unwrap();
+        let no_stored_id = |_: &std::path::Path| Ok(None);
+        let settings = Settings::load(flags, &matches, None, no_stored_id).unwrap();
 
         let log = tempfile::NamedTempFile::new().unwrap();
         let writer = Arc::new(log.reopen().unwrap());

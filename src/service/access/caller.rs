@@ -121,11 +121,9 @@ impl Caller {
         }
     }
 
-    /// Returns whether the caller sent a JWT that has access through a role name or a subject token.
-    pub(crate) fn is_jwt_without_binding(&self) -> bool {
-        let user = self.authority().and_then(|authority| authority.user.as_ref());
-        self.claims().is_some_and(|claims| claims.session.is_none())
-            && (self.token_id().is_some() || user.is_some_and(|user| !user.roles.is_empty()))
+    /// Returns whether the caller sent a JWT that has access through a subject token.
+    pub(crate) fn is_jwt_with_subject_token(&self) -> bool {
+        self.claims().is_some_and(|claims| claims.session.is_none()) && self.token_id().is_some()
     }
 
     /// Returns the user if the caller is a person with a console session or a CLI login.
@@ -200,7 +198,6 @@ impl Caller {
     }
 
     pub(crate) fn missing_scoped_permission(&self, action: Action, need: &str) -> ServiceError {
-        // Released clients match `: {action} in namespace`, so keep the colon.
         let reason = format!("{} is missing a permission: {need}", self.name);
         ServiceError::PermissionDenied { reason, action: Some(action) }
     }

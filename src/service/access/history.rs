@@ -1,7 +1,4 @@
 //! This node's indexed copy of the access history.
-//!
-//! Until the cluster's format stores the history, the copy only has the events that this node has
-//! applied since it started.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -115,7 +115,7 @@ impl Access {
         let has_lost_access = caller.rights.first_missing(&former.permissions).is_some()
             && denied
                 .is_none_or(|at| former.permissions.allow_in_some(Action::Read, &at.namespace));
-        // Any other request could come from a user who mistyped a namespace, or from an older SDK that
+        // Any other request could come from a user who mistyped a namespace, or from a client that
         // is about to switch to a new token.
         if has_lost_access || application.description().is_some() {
             self.lockouts().record(former, application, caller.source, sign, Instant::now());

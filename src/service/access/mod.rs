@@ -48,7 +48,6 @@ pub use bootstrap::Bootstrap;
 pub use caller::Caller;
 pub(crate) use caller::{ANONYMOUS, CallerKind};
 pub(crate) use former::FormerAccess;
-pub(crate) use issuers::RoleGroups;
 pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, bearer, fingerprint, new_token};
 pub use token_file::{presents_token, read_token_file};
 pub(crate) use users::Claims;

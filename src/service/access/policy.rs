@@ -6,9 +6,7 @@ use std::sync::Arc;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use llm_config_domain::access_index::{AccessIndex, Holder};
 use llm_config_domain::identity::{self, Binding, BindingKind, Owner, UserId};
-use llm_config_domain::{
-    Action, Credential, Environment, Feature, Meta, Need, Permissions, Scope, Token,
-};
+use llm_config_domain::{Action, Credential, Environment, Meta, Need, Permissions, Scope, Token};
 use parking_lot::RwLock;
 
 use super::Caller;
@@ -46,16 +44,6 @@ pub(crate) struct Policy {
 impl Policy {
     pub(super) fn revision(&self) -> u64 {
         self.meta.as_ref().map_or(u64::MAX, |meta| meta.policy_revision)
-    }
-
-    /// Returns whether the active format includes a feature.
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        self.meta.as_ref().is_some_and(|meta| meta.supports(feature))
-    }
-
-    pub(crate) fn has_had_bindings(&self, issuer: &str) -> bool {
-        self.issuers.requires_bindings
-            || identity::has_had_bindings(&self.index, issuer) != Ok(false)
     }
 
     pub(crate) fn binding_rights(&self, binding: &Binding) -> Permissions {

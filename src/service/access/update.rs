@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use llm_config_domain::access_history::{self, AccessEvent, Previous};
+use llm_config_domain::access_history::{self, AccessEvent};
 use llm_config_domain::access_index::{AccessIndex, Update};
-use llm_config_domain::identity::Owner;
+use llm_config_domain::identity::{self, Owner};
 use llm_config_domain::query::{self, QueryResult};
 use llm_config_domain::{
-    AuditKind, AuditQuery, Credential, Feature, Meta, Reader, Token, audit, environments, limits,
+    AuditKind, AuditQuery, Credential, Meta, Reader, Token, audit, environments, limits,
 };
 use llm_config_oidc::JwtVerifier;
 use llm_config_replica::Op;
@@ -60,11 +60,6 @@ impl Access {
         let mut policy = self.inner.policy.write();
         for op in ops {
             let value = if let Op::Put(_, value) = op { Some(&value[..]) } else { None };
-            if !policy.supports(Feature::AccessHistory)
-                && let Some(previous) = Previous::of_write(&policy.index, op.key(), value)?
-            {
-                policy.history.push(AccessEvent { time_ms: meta.last_time_ms, previous });
-            }
             policy.index.update(state, op.key(), value, &mut report)?;
         }
         policy.meta = Some(meta);
@@ -86,7 +81,7 @@ impl Access {
         let mut index = AccessIndex::load(state, &mut |update| self.update_metrics(&update))?;
         let audited = if meta.tokens > 0 { recently_revoked(state)? } else { HashSet::new() };
         let events = self.new_events(state)?;
-        let issuers = Issuers::load(state, self.issuer())?;
+        let issuers = Issuers::new(self.issuer());
         let is_removed = |id: &&str| !index.has_token(id);
         let removed: Vec<String> =
             self.policy().index.token_ids().filter(is_removed).map(str::to_owned).collect();
@@ -94,12 +89,6 @@ impl Access {
             // Swap the indexes, so that requests don't wait while the old index is freed.
             let mut policy = self.inner.policy.write();
             std::mem::swap(&mut policy.index, &mut index);
-            if !policy.supports(Feature::AccessHistory) {
-                for token in removed.iter().filter_map(|id| index.token(id)) {
-                    let previous = Previous::Token(Box::new(token));
-                    policy.history.push(AccessEvent { time_ms: meta.last_time_ms, previous });
-                }
-            }
             policy.meta = Some(meta);
             policy.issuers = issuers;
             policy.history.copy(events);
@@ -107,7 +96,7 @@ impl Access {
             policy.forget_callers(&removed);
         }
         if loaded.is_none() {
-            self.warn_about_name_matching(&self.policy());
+            self.warn_about_user_access(&self.policy());
         }
         Ok(())
     }
@@ -135,14 +124,13 @@ impl Access {
         }
     }
 
-    fn warn_about_name_matching(&self, policy: &Policy) {
+    fn warn_about_user_access(&self, policy: &Policy) {
         let Some(issuer) = self.issuer().and_then(JwtVerifier::default_issuer) else { return };
-        if !policy.has_had_bindings(issuer) {
+        if identity::has_had_bindings(&policy.index, issuer) == Ok(false) {
             tracing::warn!(
                 issuer,
-                "the issuer has no role bindings, so any group that is named after a role, such as \
-                 `admin`, grants that role; run `llm-config binding create` to turn this off, or set \
-                 --jwt-role-groups off"
+                "the issuer has no role bindings, so its groups grant no roles; bind each group that \
+                 needs access with `llm-config binding create --group`"
             );
         }
         let is_name_block = |token: &Token| {

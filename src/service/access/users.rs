@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use llm_config_domain::identity::{self, Denial, Profile, Session, UserAccess, UserId};
-use llm_config_domain::{Authorization, Feature, StoreError, Token, limits};
+use llm_config_domain::{Authorization, StoreError, Token, limits};
 use llm_config_oidc::{GROUPS_OVERAGE_HINT, Holder, JwtIdentity, JwtVerifier};
 
 use super::Access;
@@ -29,17 +29,9 @@ impl Access {
     }
 
     pub(crate) fn claims(&self, jwt: JwtIdentity) -> Claims {
-        let JwtIdentity { issuer, subject, mut roles, mut groups, .. } = jwt;
+        let JwtIdentity { issuer, subject, mut groups, .. } = jwt;
         let policy = self.policy();
         let has_no_groups = groups.is_empty();
-        let claimed = roles.len();
-        roles.retain(|role| policy.index.has_role(role));
-        // Treat a string claim as a list only if every word is a known role. Otherwise it is a
-        // single group name, which cannot match because role names have no spaces.
-        let is_one_name = jwt.roles_may_be_one_name && roles.len() < claimed;
-        if is_one_name || !self.is_default_issuer(&issuer) || policy.has_had_bindings(&issuer) {
-            roles.clear();
-        }
         groups.retain(|group| group.len() <= limits::CLAIM_BYTES_MAX);
         if groups.len() > limits::USER_GROUPS_MAX {
             groups.retain(|group| {
@@ -54,7 +46,7 @@ impl Access {
             .filter(|(claim, value)| jwt.claims.text(claim).as_ref() == Some(value))
             .collect();
         Claims {
-            profile: Profile { id, name, groups, roles, claims },
+            profile: Profile { id, name, groups, roles: Vec::new(), claims },
             expires_at_ms: jwt.expires_at_ms,
             session: None,
             groups_overage: jwt.groups_overage,
@@ -81,11 +73,6 @@ impl Access {
             self.issuer().and_then(|jwt| jwt.issuers().find(|(_, url)| url == issuer));
         let (issuer_name, _) =
             issuer_name.ok_or("this node does not trust the session's issuer")?;
-        if profile.roles.len() > limits::PRINCIPAL_ROLES_MAX {
-            let count = profile.roles.len();
-            let max = limits::PRINCIPAL_ROLES_MAX;
-            return Err(format!("the token has too many roles: {count} (maximum {max})"));
-        }
         if let Some(UserId { issuer, subject }) = policy.blocked_identity(profile) {
             let name = profile.display_name();
             return Err(format!(
@@ -96,7 +83,7 @@ impl Access {
         let access = identity::evaluate(&policy.index, profile, named_token.as_ref(), now_ms)
             .map_err(unreadable)?
             .map_err(|denial| self.explain(&denial, &claims, issuer_name))?;
-        policy.check_role_groups(&access.profile)?;
+        reject_stored_roles(&access.profile)?;
 
         let is_default = self.is_default_issuer(issuer);
         // Groups also contain workloads, so a group binding alone doesn't show that this is a person.
@@ -106,28 +93,20 @@ impl Access {
                 .is_some_and(|jwt| jwt.sign_in().is_some() || jwt.name_claim() == "email")
             && claims.holder == Holder::Person
             && (claims.session.is_some() || !profile.name.is_empty());
-        let has_legacy_access = access.subject_token.is_some() || !access.profile.roles.is_empty();
         let is_person = access.workload.is_none()
             && claims.holder != Holder::Service
-            && (access.has_user_binding || is_sso_user || has_legacy_access);
+            && (access.has_user_binding || is_sso_user || access.subject_token.is_some());
         let token = access.subject_token.as_ref();
         let assigned_name = access.workload.as_deref().or(token.map(|token| token.name.as_str()));
         let token_expiry_ms = token.map(|token| token.expires_at_ms).filter(|at_ms| *at_ms != 0);
-        let mut authority = Authorization {
+        let authority = Authorization {
             policy_revision: policy.revision(),
             token_id: token.map(|token| token.id.clone()),
             expires_at_ms: claims.expires_at_ms.min(token_expiry_ms.unwrap_or(u64::MAX)),
+            user: Some(Box::new(access.profile)),
+            session: claims.session.as_ref().map(|session| session.hash.clone()),
             ..Authorization::default()
         };
-        // Without bindings, the subject is the only name that a job can have as a required check.
-        let is_named_by_issuer =
-            !access.profile.roles.is_empty() && profile.display_name() == subject;
-        if policy.supports(Feature::Users) {
-            authority.user = Some(Box::new(access.profile));
-            authority.session = claims.session.as_ref().map(|session| session.hash.clone());
-        } else {
-            authority.roles = access.profile.roles;
-        }
         Ok(Caller {
             name: assigned_name.unwrap_or(profile.display_name()).into(),
             principal: if is_default {
@@ -139,7 +118,7 @@ impl Access {
             authority: Some(Arc::new(authority)),
             kind: if is_person { CallerKind::Person } else { CallerKind::Service },
             user: Some(Arc::new(profile.id.clone())),
-            has_assigned_name: assigned_name.is_some() || is_named_by_issuer,
+            has_assigned_name: assigned_name.is_some(),
             valid_until_ms: access.valid_until_ms,
             proof: Proof::Issuer(claims),
             source: None,
@@ -207,7 +186,7 @@ impl Policy {
                     Denial::NoRole => "the token's owner has no role assigned",
                     Denial::Suspended => "this personal token is suspended until its owner signs in again, for example with `llm-config login`; for an application, use a service token",
                 })?;
-        self.check_role_groups(&profile)?;
+        reject_stored_roles(&profile)?;
         if self.blocked_identity(&profile).is_some() {
             return Err("the token's owner is blocked".into());
         }
@@ -229,6 +208,18 @@ impl Policy {
             ..caller
         })
     }
+}
+
+/// A stored user can have roles that came from group names. The state machine honors them until the
+/// issuer's first binding, because it has to replay old logs, but only bindings grant roles.
+fn reject_stored_roles(evaluated: &Profile) -> Result<(), String> {
+    if evaluated.roles.is_empty() {
+        return Ok(());
+    }
+    let name = evaluated.display_name();
+    Err(format!(
+        "group names no longer grant roles; an administrator can assign one to {name} with `llm-config binding create`"
+    ))
 }
 
 fn unreadable(error: StoreError) -> String {

@@ -1,7 +1,7 @@
 //! Rechecks a watch's permissions whenever a record that they depend on changes, and closes the
 //! watch if access is revoked.
 
-use llm_config_domain::{Action, Address, Change, Environment, Feature, Layers, Namespace};
+use llm_config_domain::{Action, Address, Change, Environment, Layers, Namespace};
 use llm_config_replica::Replica;
 use tokio::sync::watch;
 
@@ -38,11 +38,6 @@ impl WatchScope {
 
     pub(crate) fn now_ms(&self) -> u64 {
         self.access.now_ms()
-    }
-
-    /// Returns whether the cluster's active format includes a feature.
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        self.access.policy().supports(feature)
     }
 
     fn subscribe(&mut self, now_ms: u64) {

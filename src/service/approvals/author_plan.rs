@@ -2,7 +2,8 @@
 //!
 //! The author's notices can describe environments that a reviewer isn't allowed to read, so they are
 //! filtered for each reader. Anyone who can read the proposal can also read its entry's value. The
-//! notices are therefore kept in the entry's attachment, as soon as the format has attachments.
+//! notices are therefore kept in the entry's attachment. A proposal from before format 9 has them in
+//! its value.
 
 use std::sync::Arc;
 
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, ServiceError};
 
-/// Older nodes ignore this field of a proposal.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AuthorPlan {
@@ -52,10 +52,7 @@ impl AuthorPlan {
     }
 
     /// Returns the part for the proposal's value, and the attachment with the notices.
-    pub(crate) fn split(mut self, can_attach: bool) -> Result<(Self, Option<Arc<str>>)> {
-        if !can_attach {
-            return Ok((self, None));
-        }
+    pub(crate) fn split(mut self) -> Result<(Self, Option<Arc<str>>)> {
         let public = Self { promoted_from: self.promoted_from.take(), ..Self::default() };
         if self.is_empty() {
             return Ok((public, None));

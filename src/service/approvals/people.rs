@@ -8,14 +8,14 @@ use llm_config_domain::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Caller, CallerKind, RoleGroups};
+use crate::access::{Caller, CallerKind};
 use crate::error::Result;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Person {
     pub name: String,
     principal: String,
-    /// The issuer and subject of the user, or of the token's owner. Older releases don't record them.
+    /// The issuer and subject of the user, or of the token's owner. A stored proposal can be missing them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<(String, String)>,
     /// The claims that distinguish a workload from others with the same subject.
@@ -29,11 +29,9 @@ pub struct Approval {
     pub by: Person,
     pub comment: String,
     pub time_ms: u64,
-    /// The token, or the identity provider's roles and groups, that authorized the approval.
+    /// The token, or the identity provider's groups, that authorized the approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     token: Option<String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    roles: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     groups: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -137,24 +135,16 @@ fn is_mailbox_of(name: &str, email: &str) -> bool {
     email.split_once('@').is_some_and(|(mailbox, _)| name.eq_ignore_ascii_case(mailbox))
 }
 
-/// What an approver's current permissions depend on, apart from the replicated state.
-#[derive(Clone, Copy)]
-pub(crate) struct ReviewContext {
-    pub(crate) role_groups: RoleGroups,
-    pub(crate) now_ms: u64,
-}
-
 impl Approval {
     pub(crate) fn new(caller: &Caller, comment: &str, time_ms: u64) -> Self {
-        let Authorization { token_id: token, roles, user, .. } =
+        let Authorization { token_id: token, user, .. } =
             caller.authority().cloned().unwrap_or_default();
-        let (roles, groups) = user.map_or((roles, Vec::new()), |user| (user.roles, user.groups));
+        let groups = user.map(|user| user.groups).unwrap_or_default();
         Self {
             by: Person::of(caller),
             comment: comment.to_owned(),
             time_ms,
             token,
-            roles,
             groups,
             automated: caller.kind != CallerKind::Person,
             self_named: !caller.has_assigned_name,
@@ -185,14 +175,13 @@ impl Approval {
         &self,
         state: &R,
         namespace: &Namespace,
-        review: ReviewContext,
+        now_ms: u64,
     ) -> Result<Vec<Environment>> {
-        let ReviewContext { role_groups, now_ms } = review;
         if self.by.principal.is_empty() {
             return Ok(environments::all(state)?);
         }
         let mut token_id = self.token.clone();
-        // A token created for this user since the approval overrides the identity provider's roles.
+        // A token created for this user since the approval overrides the user's groups.
         // An expired token locks the user out.
         if token_id.is_none() && self.by.legacy_subject().is_some() {
             match identity::subject_token(state, &self.by.name)? {
@@ -200,29 +189,17 @@ impl Approval {
                 token => token_id = token.map(|token| token.id),
             }
         }
-        let permissions = match (token_id, self.latest_profile(state)?) {
-            (None, Some(profile)) => match identity::evaluate(state, &profile, None, now_ms)? {
-                // Role-name groups are a node option, which the domain's evaluation doesn't know.
-                Ok(access) if !role_groups.denies(&access.profile) => Some(access.permissions),
-                Ok(_) | Err(_) => None,
-            },
-            (token_id, profile) => {
-                let authority = Authorization {
-                    token_id,
-                    roles: self.roles.clone(),
-                    user: profile.map(Box::new),
-                    ..Authorization::default()
-                };
-                policy::current_permissions(state, &authority, now_ms)?
-            }
-        };
+        let user = self.latest_profile(state)?.map(Box::new);
+        let authority = Authorization { token_id, user, ..Authorization::default() };
+        let permissions = policy::current_permissions(state, &authority, now_ms)?;
         let Some(permissions) = permissions else { return Ok(Vec::new()) };
         let can_approve =
             |environment: &Environment| permissions.allow(Action::Approve, namespace, *environment);
         Ok(environments::all(state)?.into_iter().filter(can_approve).collect())
     }
 
-    /// Returns the claims that the approver had, or those of a later sign-in.
+    /// Returns the claims that the approver had, or those of a later sign-in. Stored roles are
+    /// left out, because only bindings grant roles.
     fn latest_profile<R: Reader + ?Sized>(&self, state: &R) -> Result<Option<Profile>> {
         let id = match (self.by.user.clone(), self.by.legacy_subject()) {
             (Some((issuer, subject)), _) => UserId { issuer, subject },
@@ -235,14 +212,10 @@ impl Approval {
         };
         let claims = self.by.claims.clone();
         Ok(Some(match identity::user(state, &id.key())? {
-            Some(user) if user.updated_at_ms > self.time_ms => Profile { claims, ..user.profile },
-            _ => Profile {
-                id,
-                groups: self.groups.clone(),
-                roles: self.roles.clone(),
-                name: String::new(),
-                claims,
-            },
+            Some(user) if user.updated_at_ms > self.time_ms => {
+                Profile { claims, roles: Vec::new(), ..user.profile }
+            }
+            _ => Profile { id, groups: self.groups.clone(), claims, ..Profile::default() },
         }))
     }
 }

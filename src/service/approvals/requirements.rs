@@ -6,7 +6,7 @@ use llm_config_domain::{
 use llm_config_values::shell_quoted;
 
 use super::advisory;
-use super::people::{Approval, ReviewContext};
+use super::people::Approval;
 use super::stored::Change;
 use crate::error::Result;
 
@@ -127,7 +127,7 @@ impl Requirements {
         &self,
         state: &R,
         change: &mut Change,
-        review: ReviewContext,
+        now_ms: u64,
     ) -> Result<()> {
         let mut reached = Vec::new();
         for policy in &self.enforced {
@@ -143,7 +143,7 @@ impl Requirements {
         let deciding = Vec::from_iter(change.deciding());
         let mut reviewers = Vec::new();
         for approval in &mut change.proposal.approvals {
-            let environments = approval.environments(state, &change.namespace, review)?;
+            let environments = approval.environments(state, &change.namespace, now_ms)?;
             approval.lapsed = !deciding.iter().any(|at| environments.contains(at));
             approval.warning = None;
             if !approval.lapsed {

@@ -18,7 +18,7 @@ use llm_config_values::rollout::{Rollout, target_key};
 use serde::{Deserialize, Serialize};
 
 use super::author_plan::AuthorPlan;
-use super::people::{Approval, Person, ReviewContext};
+use super::people::{Approval, Person};
 use super::requirements::Requirements;
 use super::secret::ProposedSecret;
 use crate::access::Caller;
@@ -26,8 +26,8 @@ use crate::core::simulate;
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
 
-/// The comment prefix on the deletion of an applied proposal. Older nodes derive the proposal's
-/// state from it, so it must not change.
+/// The comment prefix on the deletion of an applied proposal. The state of a stored proposal is
+/// derived from it, so it must not change.
 pub(crate) const APPROVED: &str = "approved by ";
 
 /// The value stored in a proposal entry.
@@ -286,10 +286,10 @@ impl Change {
     pub(crate) fn find<R: Reader + ?Sized>(
         state: &R,
         address: &Address,
-        review: ReviewContext,
+        now_ms: u64,
     ) -> Result<Option<Self>> {
         let Some(mut change) = Self::find_uncounted(state, address)? else { return Ok(None) };
-        change.count_approvals(state, review)?;
+        change.count_approvals(state, now_ms)?;
         Ok(Some(change))
     }
 
@@ -320,24 +320,20 @@ impl Change {
         state: &R,
         entry: Entry,
         proposal: Proposal,
-        review: ReviewContext,
+        now_ms: u64,
     ) -> Result<Self> {
         let mut change = Self::uncounted(state, entry, proposal)?;
-        change.count_approvals(state, review)?;
+        change.count_approvals(state, now_ms)?;
         Ok(change)
     }
 
-    fn count_approvals<R: Reader + ?Sized>(
-        &mut self,
-        state: &R,
-        review: ReviewContext,
-    ) -> Result<()> {
+    fn count_approvals<R: Reader + ?Sized>(&mut self, state: &R, now_ms: u64) -> Result<()> {
         // Later changes to policies and permissions don't affect a closed proposal.
         if self.entry.deleted() {
             return Ok(());
         }
         let requirements = Requirements::of(state, &self.namespace, self.environment())?;
-        requirements.review(state, self, review)
+        requirements.review(state, self, now_ms)
     }
 
     fn uncounted<R: Reader + ?Sized>(state: &R, entry: Entry, proposal: Proposal) -> Result<Self> {

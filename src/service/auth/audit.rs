@@ -48,7 +48,6 @@ impl Service {
 
     /// Like [`Self::audit`], but also returns the time of the oldest record if the requested period
     /// starts earlier, and its first records were deleted.
-    #[doc(hidden)]
     pub async fn audit_page(
         &self,
         context: &Context,

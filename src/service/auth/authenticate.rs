@@ -17,7 +17,7 @@ use http::HeaderMap;
 use llm_config_domain::{AuditKind, Command, Operation, Outcome};
 
 use super::jwt::{JwtVerifier, SignIn};
-use super::limits::{BanOrder, ClientAddress, Decision};
+use super::limits::{BanOrder, BanReason, ClientAddress, Decision};
 use super::peer::ClientCertificate;
 use super::sessions::is_session_token;
 use crate::Service;
@@ -284,8 +284,9 @@ impl Service {
         let guards = &self.inner.guards;
         let ban =
             if client.is_exempt() { None } else { guards.access.ban(client.bucket_key(), now_ms) };
+        // A ban for flooding also applies to valid credentials.
         if let Some(ban) = &ban
-            && guards.limits.is_flood_ban(client, ban)
+            && ban.reason != BanReason::FailedAuthentication.as_str()
         {
             return Err(self.reject_banned(request, client, ban.until_ms, now, now_ms));
         }
@@ -373,8 +374,7 @@ impl Service {
             "banning address; use `llm-config ban lift` to undo"
         );
         match self.replica().propose(command, Instant::now() + BAN_TIMEOUT).await {
-            Ok(applied) if let Ok(Outcome::Banned { until_ms, .. }) = applied.result => {
-                self.inner.guards.limits.note_ban(order, until_ms);
+            Ok(applied) if matches!(applied.result, Ok(Outcome::Banned { .. })) => {
                 self.metrics.audit_event(AuditKind::SecurityBan.as_str());
             }
             Ok(applied) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use llm_config_domain::identity::{
     self, Binding, BindingKind, IdentityOperation, UserId, normalize_name,
 };
-use llm_config_domain::{AuditKind, Feature, Operation, approvals};
+use llm_config_domain::{AuditKind, Operation, approvals};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -46,7 +46,6 @@ pub struct CreateBindingRequest {
 
 /// A request to create or replace a role binding.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct PutBindingRequest {
     /// The binding. Its `expires_in_seconds` is ignored, because every put would extend a lifetime.
     pub binding: CreateBindingRequest,
@@ -106,8 +105,7 @@ impl Service {
     }
 
     /// Creates or replaces a binding in one commit, so that its users never lose the access that they
-    /// keep. Fails if the caller can't grant the roles, if the change risks a lockout, or if the
-    /// grantee changes before an upgrade is finalized.
+    /// keep. Fails if the caller can't grant the roles, or if the change risks a lockout.
     pub async fn put_binding(
         &self,
         context: &Context,
@@ -146,11 +144,7 @@ impl Service {
                 IdentityOperation::UpdateBinding(binding.clone())
             } else {
                 notes.extend(self.check_new_grantee(context, &binding)?);
-                if created && !self.supports(Feature::BindingReplacement)? {
-                    IdentityOperation::CreateBinding(binding.clone())
-                } else {
-                    IdentityOperation::PutBinding(binding.clone())
-                }
+                IdentityOperation::PutBinding(binding.clone())
             };
             let operation = Operation::Identity(operation);
             self.prevent_lockout(context, &operation).await?;
@@ -217,11 +211,6 @@ impl Service {
         }
         if binding.claims.values().chain([&binding.subject]).any(|text| text.contains('*')) {
             notes.push("`*` is not a wildcard; the claim must match exactly".into());
-        }
-        if self.access.is_default_issuer(&binding.issuer)
-            && !self.access.policy().has_had_bindings(&binding.issuer)
-        {
-            notes.push("groups that are named after a role no longer grant that role; create a binding for each group that needs access".into());
         }
         Ok(notes)
     }

@@ -95,16 +95,9 @@ impl Service {
                     identity::binding(&policy.index, name).ok()??;
                 (kind != BindingKind::Group).then_some(UserId { issuer, subject })
             }
-            // The replaced binding can be a group's, and the new binding can be an issuer's first.
+            // The replaced binding can be a group's.
             Operation::Identity(IdentityOperation::PutBinding(binding))
-                if !policy.has_had_bindings(&binding.issuer)
-                    || identity::binding(&policy.index, &binding.name) != Ok(None) =>
-            {
-                None
-            }
-            // An issuer's first binding turns off the groups that are named after roles.
-            Operation::Identity(IdentityOperation::CreateBinding(binding))
-                if !policy.has_had_bindings(&binding.issuer) =>
+                if identity::binding(&policy.index, &binding.name) != Ok(None) =>
             {
                 None
             }
@@ -131,8 +124,10 @@ struct Preview<'a> {
 
 impl Preview<'_> {
     fn user_permissions(&self, profile: &Profile) -> Result<[Permissions; 2]> {
+        // The roles in a stored profile grant nothing.
+        let profile = Profile { roles: Vec::new(), ..profile.clone() };
         let [before, after] =
-            self.states.map(|state| identity::evaluate(state, profile, None, self.now_ms));
+            self.states.map(|state| identity::evaluate(state, &profile, None, self.now_ms));
         Ok([before?, after?].map(permissions))
     }
 
@@ -159,7 +154,7 @@ impl Preview<'_> {
     fn check_subject_token(&self, token: &Token) -> Result<()> {
         match self.owner_permissions(token)? {
             Some([before, after]) if before.first_missing(&after).is_none() => Ok(()),
-            // The user hasn't signed in since the upgrade. Offboarding must not leave their token valid.
+            // The user isn't stored. Offboarding must not leave their token valid.
             None => {
                 tracing::warn!(
                     token = token.id,

@@ -38,8 +38,7 @@ pub struct CreateTokenRequest {
     pub expires_in_seconds: Option<u64>,
     /// Binds the token to client certificates with this name instead of generating a bearer token.
     pub certificate: Option<String>,
-    /// Binds the token to an OpenID Connect user instead of generating a bearer token. The user is
-    /// identified by the claim set with `--jwt-name-claim`.
+    /// Always rejected. To grant a role to a user, create a role binding.
     pub subject: Option<String>,
     /// Creates a token for an application. It doesn't depend on its creator and never counts as a
     /// person. Otherwise, a token that a signed-in user creates belongs to that user.
@@ -49,8 +48,7 @@ pub struct CreateTokenRequest {
 
 pub struct CreatedToken {
     pub token: Token,
-    /// The bearer token, which is only shown once. `None` if the token is bound to a certificate or
-    /// subject.
+    /// The bearer token, which is only shown once. `None` if the token is bound to a certificate.
     pub text: Option<String>,
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use llm_config_domain::identity::{
     self, BindingKind, IdentityOperation, Session, UserId, UserKey, UserSession,
 };
-use llm_config_domain::{AuditKind, Feature, Operation};
+use llm_config_domain::{AuditKind, Operation};
 
 use super::authenticate::AuthRequest;
 use super::jwt::{Attempt, ProfileGroups, Scopes, SignIn, SignInError, SignedIn};
@@ -55,11 +55,6 @@ fn challenge_for(verifier: &str) -> String {
 }
 
 impl Service {
-    /// Returns whether every member has been upgraded to a release that has sessions.
-    pub fn supports_sessions(&self) -> bool {
-        self.access.policy().supports(Feature::Users)
-    }
-
     /// Returns the console page that authorizes a CLI login.
     pub fn login_url(&self) -> Result<String> {
         let sign_in = self.sign_in().ok_or_else(|| ServiceError::NotFound {
@@ -80,28 +75,12 @@ impl Service {
     }
 
     /// Returns whether `--jwt-issuer` has a group binding. Until then, sign-in doesn't add `profile`
-    /// to get groups: they would grant nothing, or a group named `admin` would suddenly grant that role.
+    /// to get groups, because they would grant nothing.
     fn has_group_bindings(&self) -> bool {
         let bindings = identity::bindings(&self.replica().view()).unwrap_or_default();
         bindings.iter().any(|binding| {
             binding.kind == BindingKind::Group && self.access.is_default_issuer(&binding.issuer)
         })
-    }
-
-    /// Like [`Self::complete_attempt`], but never asks for another attempt. Returns the value of the
-    /// session cookie.
-    pub async fn complete_sign_in(
-        &self,
-        request: AuthRequest<'_>,
-        attempt: &Attempt<'_>,
-        code: Result<&str, String>,
-        response_issuer: Option<&str>,
-    ) -> Result<String> {
-        let last_scopes = Scopes::Required;
-        match self.complete_attempt(request, attempt, last_scopes, code, response_issuer).await? {
-            SignInOutcome::Token(token) => Ok(token),
-            SignInOutcome::Retry(_) => Err(ServiceError::internal("no other scopes are left")),
-        }
     }
 
     /// Completes an attempt to sign in at the issuer with `scopes`. If the issuer did not return a
@@ -172,9 +151,7 @@ impl Service {
 
     /// Audits a console sign-in that doesn't create a session.
     pub async fn record_sign_in(&self, context: &Context) {
-        if self.supports_sessions() {
-            self.record_audit_event(context, AuditKind::AuthSignIn, "console".into()).await;
-        }
+        self.record_audit_event(context, AuditKind::AuthSignIn, "console".into()).await;
     }
 
     /// Creates a CLI login that expires with the caller's console session, and returns its code.
@@ -198,7 +175,7 @@ impl Service {
                 .await
             }
             Some(Claims { session: None, .. }) => Err(ServiceError::not_ready(
-                "the session could not be stored; run `llm-config login` again when all nodes are upgraded and the cluster accepts writes",
+                "the session could not be stored; run `llm-config login` again when the cluster accepts writes",
             )),
             _ => Err(self
                 .deny(&context.caller, None, "authorize the CLI without single sign-on".into())

@@ -2,7 +2,7 @@
 
 use llm_config_domain::identity::suspension::{SUSPEND_AFTER_MS_DEFAULT, Suspension};
 use llm_config_domain::identity::{self, IdentityOperation, Profile, UserId};
-use llm_config_domain::{AuditKind, Feature, Operation, Token};
+use llm_config_domain::{AuditKind, Operation, Token};
 
 use super::manage::AUTH;
 use super::sessions::LEADER_TIMEOUT;
@@ -93,7 +93,7 @@ impl Service {
             };
             let is_recent = now_ms.saturating_sub(user.last_sign_in_ms()) < interval_ms
                 && now_ms < setting.starts_at_ms(&user);
-            if is_recent || !policy.supports(Feature::TokenSuspension) {
+            if is_recent {
                 return Ok(());
             }
             // Personal tokens use the stored groups, so a JWT that is missing one must not renew them.

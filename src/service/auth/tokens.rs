@@ -2,10 +2,9 @@
 //! `auth` permission.
 
 use futures::future::join_all;
-use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normalize_name};
-use llm_config_domain::{AuditKind, Credential, Feature, Operation, Token, policy, query};
+use llm_config_domain::identity::{IdentityOperation, Owner, UserId};
+use llm_config_domain::{AuditKind, Credential, Operation, Token, limits, query};
 
-use super::jwt::JwtVerifier;
 use super::manage::{AUTH, CreateTokenRequest, CreatedToken, scope};
 use crate::access::{CallerKind, NewToken, new_token};
 use crate::error::{Result, ServiceError};
@@ -33,8 +32,11 @@ impl Service {
         request: CreateTokenRequest,
     ) -> Result<CreatedToken> {
         let work = async {
-            let is_personal =
-                !request.service && request.certificate.is_none() && request.subject.is_none();
+            if request.subject.is_some() {
+                let reason = "subject tokens cannot be created; grant the role with `llm-config binding create --user`";
+                return Err(ServiceError::invalid("subject", reason));
+            }
+            let is_personal = !request.service && request.certificate.is_none();
             if !is_personal {
                 self.authorize(context, &[AUTH]).await?;
             }
@@ -53,23 +55,14 @@ impl Service {
             let owner = self.new_token_owner(context, &request).await?;
             let access = &self.access;
             let NewToken { id, prefix, text, hash } = new_token()?;
-            let bound = match (request.certificate, request.subject) {
-                (None, None) => None,
-                (Some(name), None) => Some(("certificate", Credential::Certificate(name))),
-                (None, Some(name)) => Some(("subject", Credential::Subject(normalize_name(&name)))),
-                (Some(_), Some(_)) => {
-                    let reason =
-                        "cannot be combined with certificate; create a separate token for each";
-                    return Err(ServiceError::invalid("subject", reason));
-                }
-            };
-            let (credential, prefix, text) = match bound {
+            let (credential, prefix, text) = match request.certificate {
                 None => (Credential::Hash(hash), prefix, Some(text)),
-                Some((field, credential)) => {
+                Some(name) => {
+                    let credential = Credential::Certificate(name);
                     if let Some(id) = access.policy().index.token_id(&credential) {
                         let reason =
                             format!("already bound to token {id}; revoke that token first");
-                        return Err(ServiceError::invalid(field, reason));
+                        return Err(ServiceError::invalid("certificate", reason));
                     }
                     (credential, String::new(), None)
                 }
@@ -80,8 +73,7 @@ impl Service {
                 prefix,
                 credential,
                 roles: request.roles,
-                inherits: self.supports(Feature::TokenOwners)?
-                    && !scope.inherited_environments().is_empty(),
+                inherits: !scope.inherited_environments().is_empty(),
                 scope,
                 created_at_ms: 0,
                 created_by: context.caller.name.to_string(),
@@ -150,50 +142,29 @@ impl Service {
         request: &CreateTokenRequest,
     ) -> Result<Owner> {
         let caller = &context.caller;
-        Ok(match (&request.subject, &caller.user) {
-            (Some(_), _) if request.service => {
-                return Err(ServiceError::invalid(
-                    "service",
-                    "cannot be combined with subject; create a workload binding instead",
-                ));
-            }
-            _ if request.service => Owner::Service,
-            _ if !self.supports(Feature::TokenOwners)? => Owner::Unowned,
-            (Some(name), _) => {
-                let issuer =
-                    self.issuer().and_then(JwtVerifier::default_issuer).unwrap_or_default();
-                match &identity::users_named(&self.replica().view(), issuer, name)?[..] {
-                    [user] => Owner::User(user.profile.id.clone()),
-                    _ => Owner::Unowned,
-                }
-            }
-            // Otherwise, a service could create a token that counts as a person.
-            _ if caller.kind == CallerKind::Service => Owner::Service,
-            // Existing provisioning jobs expect their tokens to be independent of them.
-            _ if caller.is_jwt_without_binding() => Owner::Unowned,
-            (None, Some(user)) => {
-                if let Some(claims) = caller.claims().filter(|claims| claims.session.is_none()) {
-                    self.update_user(claims).await?;
-                }
-                Owner::User(UserId::clone(user))
-            }
-            (None, None) => Owner::Unowned,
-        })
+        // A service must not create a token that counts as a person.
+        if request.service || caller.kind == CallerKind::Service {
+            return Ok(Owner::Service);
+        }
+        // A provisioning job with a subject token expects its tokens to be independent of it.
+        if caller.is_jwt_with_subject_token() {
+            return Ok(Owner::Unowned);
+        }
+        let Some(user) = &caller.user else { return Ok(Owner::Unowned) };
+        if let Some(claims) = caller.claims().filter(|claims| claims.session.is_none()) {
+            self.update_user(claims).await?;
+        }
+        Ok(Owner::User(UserId::clone(user)))
     }
 
     /// Revokes old expired tokens to keep the token table from filling up.
-    ///
-    /// Before format 6, a full table evicts any expired token. That is unsafe for a
-    /// token bound to a subject or certificate, because the caller would then fall back to the
-    /// issuer's roles or to another name in the certificate.
     async fn make_room_for_token(&self, context: &Context) -> Result<()> {
         let access = &self.access;
         let system = Context { deadline: context.deadline, ..self.as_system() };
         loop {
             self.catch_up(context.deadline).await?;
             let meta = query::meta(&self.replica().view())?;
-            let limit = policy::tokens_max(&meta) - TOKEN_RESERVE;
-            let is_full = meta.tokens >= limit;
+            let is_full = meta.tokens >= limits::TOKENS_MAX - TOKEN_RESERVE;
             let retention_ms = if is_full { 0 } else { EXPIRED_RETENTION_MS };
             let is_time_agreed = self.replica().clock().is_agreed();
             let cutoff_ms = self.now_ms().saturating_sub(retention_ms);
@@ -215,19 +186,9 @@ impl Service {
                     Err(error) => return Err(error),
                 }
             }
-            if is_full && !expired.is_empty() {
-                continue;
+            if !is_full || expired.is_empty() {
+                return Ok(());
             }
-            if is_full
-                && !meta.supports(Feature::TokenOwners)
-                && access.policy().index.bound_tokens().any(|token| token.expires_at_ms != 0)
-            {
-                return Err(ServiceError::LimitReached {
-                    what: "the table of tokens".into(),
-                    limit,
-                });
-            }
-            return Ok(());
         }
     }
 

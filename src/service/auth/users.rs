@@ -57,13 +57,12 @@ fn status(state: &dyn Reader, stored: User, now_ms: u64) -> Result<UserStatus> {
     Ok(UserStatus::of(stored, block))
 }
 
-/// Adds the groups and roles of `claimed` that `stored` is missing. Returns `None` if there are none.
+/// Adds the groups of `claimed` that `stored` is missing. Returns `None` if there are none.
 fn with_new_groups(stored: &Profile, claimed: &Profile) -> Option<Profile> {
     let mut merged = stored.clone();
     merged
         .groups
         .extend(claimed.groups.iter().filter(|group| !stored.groups.contains(group)).cloned());
-    merged.roles.extend(claimed.roles.iter().filter(|role| !stored.roles.contains(role)).cloned());
     (merged != *stored).then_some(merged)
 }
 
@@ -228,9 +227,6 @@ impl Service {
 
     /// Stores the claims of a sign-in, even if they remove the user's access.
     pub(super) async fn update_user(&self, claims: &Claims) -> Result<UserId> {
-        if !self.supports_sessions() {
-            return Err(ServiceError::not_ready("some members run an older release"));
-        }
         self.catch_up(self.deadline(Some(LEADER_TIMEOUT))).await?;
         self.store_user(claims, true).await?;
         self.record_authentication(&claims.profile).await.map(|()| claims.profile.id.clone())
@@ -247,7 +243,8 @@ impl Service {
                 None => self.record_authentication(&claims.profile).await,
             }
         };
-        if self.supports_sessions()
+        // A read must not wait for a write that the cluster can't accept yet.
+        if !self.replica().is_migrating()
             && self.replica().leader_contact_age().is_some_and(|age| age < LEADER_TIMEOUT)
             && let Err(error) = record.await
         {

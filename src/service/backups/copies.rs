@@ -64,7 +64,7 @@ impl Service {
     ) -> Result<()> {
         let is_unverified =
             copy.as_ref().is_some_and(|copy| copy.confirmation.copy.ends_with(UNVERIFIED_SUFFIX));
-        // A cluster counts no changes until its format supports the command.
+        // A copy without counted changes has nothing to confirm.
         if let Some(copy) = copy.filter(|copy| copy.confirmation.changes > 0) {
             if self.replica().status().cluster_id != Some(copy.cluster_id) {
                 return Err(ServiceError::invalid("state", "belongs to another cluster"));

@@ -34,7 +34,7 @@ enum Part {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Download {
-    /// For clients of any release. The backup is uncompressed, and counts as taken once it is sent.
+    /// The backup is uncompressed, and counts as taken once it is sent.
     Plain,
     /// The backup is compressed, and counts as taken once the client confirms it.
     Confirmed,
@@ -54,10 +54,6 @@ pub struct BackupChunks {
 impl Backups {
     /// Starts a backup and waits for the first chunk, so that early failures produce a regular
     /// error response.
-    pub async fn stream(&self, deadline: Instant) -> Result<BackupStream> {
-        self.stream_as(Download::Plain, deadline).await
-    }
-
     pub(super) async fn stream_as(
         &self,
         download: Download,

@@ -41,7 +41,7 @@ pub enum Fix {
     /// Contains the version that the client last accepted: 0 if the entry did not exist, and `None`
     /// if the version is unknown.
     RollBack(Option<u64>),
-    /// Contains the rollout's ID, which rollouts from older releases don't have.
+    /// Contains the rollout's ID, unless the rollout has no stored lifecycle.
     AbortRollout(Option<u64>),
 }
 

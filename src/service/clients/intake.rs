@@ -92,9 +92,6 @@ impl Service {
         let exit = parse_exit(&request.exit, request.can_freeze)?;
         let predicted_rollouts = predicted(&rejected_rollouts, &request.predicted_rejections);
         self.authorize(context, &needs(&scope)).await?;
-        if scope.parent.is_some() {
-            self.check_tenant_support()?;
-        }
         report.environment = scope.environment().as_str().to_owned();
         if let Some(first) = rejected_rollouts.first()
             && report.problem.is_empty()

@@ -8,7 +8,6 @@ mod goodbyes;
 pub(crate) mod intake;
 mod last_changes;
 mod locked_out;
-mod older;
 mod order;
 pub(crate) mod outcomes;
 mod problems;
@@ -16,6 +15,7 @@ pub(crate) mod reports;
 pub(crate) mod sequential;
 mod snapshot;
 mod tenants;
+mod text_rejections;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

@@ -155,7 +155,7 @@ impl Service {
         let others = self.replica().clients_of_others(request.encode_to_vec().into()).await;
         let mut list =
             self.with_others(self.inner.shared.own_clients(namespace, None, !all), others);
-        // An older or lagging node passes on only the text of a rejection.
+        // A lagging node passes on only the text of a rejection.
         for client in &mut list.items {
             if let Some(report) = &client.report
                 && client.rejected_rollouts.is_empty()
@@ -419,7 +419,6 @@ fn merged(
         let found = all.items.binary_search_by(|client| identity(client).cmp(&identity(departed)));
         !found.is_ok_and(|position| all.items[position].silent_ms <= departed.silent_ms)
     });
-    // An older node has no window, which sorts first.
     all.locked_out_window_ms = windows.into_iter().min().flatten();
     all
 }

@@ -55,17 +55,13 @@ pub(super) fn expand(
     }
     let mut own =
         narrow(&client, ReportRequest { namespace: layers(report, tenant), ..report.clone() });
-    let may_reject = own.may_reject_others || !own.rejected_rollouts.is_empty();
     // The problem belongs to one of the unlisted tenants, which the caller may be unable to read.
     if let Some(ReportRequest { problem, .. }) = &mut own.report
         && rejections.len() == REJECTIONS_MAX
         && !problem.is_empty()
     {
-        // A 0.3 leader only pauses a rollout for a problem with this location.
-        let location = if may_reject { "rollout/.: " } else { "" };
         *problem = format!(
-            "{location}more than {REJECTIONS_MAX} tenants have invalid values, possibly including \
-             this one"
+            "more than {REJECTIONS_MAX} tenants have invalid values, possibly including this one"
         );
     }
     vec![own]

@@ -13,7 +13,6 @@ use llm_config_replica::{Advertise, MemberChange, Role};
 use serde::{Deserialize, Serialize};
 
 use super::members::conflict;
-use super::size::LearnerState;
 use crate::error::{Result, ServiceError};
 use crate::settings::address::advertised;
 use crate::{Context, Service};
@@ -28,8 +27,6 @@ pub enum JoinStep {
     Claim,
     /// Adds the node as a learner.
     Add,
-    /// Only sent if the node or the leader runs release 0.3.
-    Promote,
     /// Only checks whether the node was removed.
     Check,
 }
@@ -59,8 +56,7 @@ pub struct JoinResponse {
 }
 
 /// Returns the first unused ID of `preferred`, `preferred + 100` and so on, or else the lowest one.
-/// A replacement then doesn't take another node's preferred ID, and older Helm charts can express
-/// its ID after a rollback.
+/// A replacement then doesn't take another node's preferred ID.
 fn unused_id(preferred: u64, used: &[u64]) -> u64 {
     let related = successors(Some(preferred).filter(|id| *id != 0), |id| id.checked_add(100));
     related.chain(1..).find(|id| !used.contains(id)).unwrap_or_default()
@@ -121,28 +117,10 @@ impl Service {
             }
             return conflict(format!("node {id} is not registered with this data directory"));
         }
-        match request.step {
-            JoinStep::Add => self.add_in_place(context, request).await?,
-            JoinStep::Promote => self.promote_on_request(context, id).await?,
-            JoinStep::Claim | JoinStep::Check => {}
+        if request.step == JoinStep::Add {
+            self.add_in_place(context, request).await?;
         }
         Ok(JoinResponse { node_id: id, removed: false, has_successor: false })
-    }
-
-    async fn promote_on_request(&self, context: &Context, id: u64) -> Result<()> {
-        let replies = self.replica().ping_others().await.into_iter().collect();
-        // A node can't ping itself. It sends the request to the other members too.
-        let state = self.learner_state(id, self.member_verdict(id), &replies);
-        if state != LearnerState::Standby {
-            return conflict(format!("node {id} is not fit to vote: {}", state.name()));
-        }
-        let members = self.replica().status().members;
-        let voters =
-            members.iter().filter(|member| member.id != id && member.role != Role::Learner).count();
-        if self.target_voters().is_some_and(|target| voters >= target as usize) {
-            return conflict("the cluster has reached its target size".into());
-        }
-        self.audited_change(context, MemberChange::Promote { id }, false).await
     }
 
     /// Registers the disk. If two nodes race for an ID, the state machine rejects the second one.

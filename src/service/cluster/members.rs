@@ -42,7 +42,6 @@ impl Service {
 
     /// Returns the largest namespaces while space is short. The sizes include secrets and every
     /// environment, so a caller without the `cluster` permission gets an empty list.
-    #[doc(hidden)]
     pub fn largest_namespaces(&self, context: &Context) -> Vec<(Namespace, u64)> {
         if !context.caller.rights.allow_everywhere(Action::Cluster) {
             return Vec::new();

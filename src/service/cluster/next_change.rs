@@ -34,7 +34,7 @@ pub(super) struct Observed {
     /// Whether an interrupted change has marked the member as removed, which can't be undone.
     pub(super) is_removed: bool,
     pub(super) is_leader: bool,
-    /// Whether the cluster has stored that this learner is a standby, which requires format 8.
+    /// Whether the cluster has stored that this learner is a standby.
     pub(super) is_standby: bool,
     pub(super) zone: Option<String>,
 }
@@ -135,8 +135,7 @@ fn reach_target(members: &[Observed], policy: Policy) -> Option<MemberChange> {
     if has_room {
         return Some(MemberChange::Promote { id: new });
     }
-    // A swap and an eviction need a marked standby. A cluster has none without a target, or before
-    // format 8.
+    // A swap and an eviction need a marked standby. A cluster has none without a target.
     dead.map(|old| MemberChange::Replace { old, new })
 }
 

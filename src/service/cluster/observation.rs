@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use llm_config_domain::{Command, Feature, IntendedMembership, Operation, UpdateMembership};
+use llm_config_domain::{Command, IntendedMembership, Operation, UpdateMembership};
 use llm_config_proto::internal::{IdentifyReply, LearnerState};
 use llm_config_replica::fitness::Verdict;
 use llm_config_replica::{Member, Role};
@@ -84,9 +84,6 @@ fn is_candidate(id: u64, replies: &Replies) -> Option<bool> {
 /// standby only becomes ready after this step, so it can then take a vote immediately.
 async fn mark_new_standbys(service: &Service, replies: &Replies) -> Result<()> {
     let replica = service.replica();
-    if !Feature::Standbys.is_in(replica.upgrade_status().active_format) {
-        return Ok(());
-    }
     let members = replica.status().members;
     let voters = members.iter().filter(|member| member.role != Role::Learner).count();
     // While the cluster has room, a learner is a future voter, not a standby.
@@ -141,12 +138,7 @@ pub(super) fn state_of(verdict: Verdict) -> LearnerState {
 impl Service {
     /// Returns `Standby` if learner `id` is dependable, and a round of pings shows that it has the
     /// master key.
-    pub(super) fn learner_state(
-        &self,
-        id: u64,
-        verdict: Verdict,
-        replies: &Replies,
-    ) -> LearnerState {
+    fn learner_state(&self, id: u64, verdict: Verdict, replies: &Replies) -> LearnerState {
         // A node sends no report until it knows that it has joined.
         let Some(reply) = reply_of(id, replies).filter(|reply| reply.report.is_some()) else {
             return LearnerState::Unavailable;

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Feature, UpdateMembership};
+use llm_config_domain::UpdateMembership;
 use llm_config_proto::internal::LearnerState;
 use llm_config_replica::fitness::Verdict;
 use llm_config_replica::{Enrollment, Member, MemberChange, Role};
@@ -70,13 +70,6 @@ impl Service {
                 _ => INTERVAL,
             };
         }
-    }
-
-    /// Like [`Self::run_reconciliation`], with the default settings and a retired members file.
-    pub async fn run_retirement(self, file: std::path::PathBuf, closing: CancellationToken) {
-        let settings =
-            MembershipSettings { retired_members_file: Some(file), ..Default::default() };
-        self.run_reconciliation(settings, closing).await;
     }
 }
 
@@ -181,22 +174,18 @@ impl Reconciler {
             _ => None,
         };
         service.audited_change(&context, change, false).await?;
-        if replaced.is_some() && self.can_store_membership() {
+        if replaced.is_some() {
             let update = UpdateMembership { replaced, ..Default::default() };
             service.store_membership(&service.as_system(), update).await?;
         }
         Ok(())
     }
 
-    fn can_store_membership(&self) -> bool {
-        Feature::TargetSize.is_in(self.service.replica().upgrade_status().active_format)
-    }
-
     /// Replicates `bootstrap --voters` as soon as the cluster can store it.
     async fn store_initial_target(&self) -> Result<()> {
         let (service, replica) = (&self.service, self.service.replica());
         let voters = service.inner.shared.membership.lock().initial_target;
-        if voters == 0 || !replica.ready() || !self.can_store_membership() {
+        if voters == 0 || !replica.ready() {
             return Ok(());
         }
         if replica.intended_membership().target_voters == 0 {

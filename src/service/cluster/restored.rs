@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use llm_config_domain::audit::{self, AuditQuery};
-use llm_config_domain::{AuditKind, Command, Feature, Operation};
+use llm_config_domain::{AuditKind, Command, Operation};
 use llm_config_replica::RestoreReceipt;
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
@@ -45,10 +45,8 @@ impl Service {
             "restored from cluster {previous_cluster_id} at revision {revision}; the backup ends \
              with audit record {last_audit_record}"
         );
-        // Until finalization, the previous release must be able to read the record.
-        let has_own_kind = receipt.record_format >= Feature::RestoreEvents.format().into();
-        let kind = if has_own_kind { AuditKind::ClusterRestore } else { AuditKind::AdminBackup };
-        if !self.has_audit_record(kind, &detail, *last_audit_record).await? {
+        let kind = AuditKind::ClusterRestore;
+        if !self.has_audit_record(&detail, *last_audit_record).await? {
             let context = self.as_system();
             let event = self.event(&context.caller, kind, Vec::new(), detail.clone());
             // Every initial member has a receipt. The shared request ID lets only one of them
@@ -57,18 +55,18 @@ impl Service {
                 .with_request_id(format!("restore-{previous_cluster_id}"));
             if self.submit(&context, command.into()).await?.is_ok() {
                 self.metrics.audit_event(kind.as_str());
-            } else if !self.has_audit_record(kind, &detail, *last_audit_record).await? {
+            } else if !self.has_audit_record(&detail, *last_audit_record).await? {
                 return Err(ServiceError::internal("the audit record was rejected"));
             }
         }
         block_in_place(|| RestoreReceipt::clear(data_dir)).map_err(file_error)
     }
 
-    async fn has_audit_record(&self, kind: AuditKind, detail: &str, after: u64) -> Result<bool> {
+    async fn has_audit_record(&self, detail: &str, after: u64) -> Result<bool> {
         self.catch_up(self.deadline(None)).await?;
         // The record is among the first ones after the restore, so one page is enough.
         let query = AuditQuery {
-            kind: Some(kind),
+            kind: Some(AuditKind::ClusterRestore),
             after: Some(after),
             oldest_first: true,
             limit: 100,

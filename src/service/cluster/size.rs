@@ -43,7 +43,7 @@ impl Service {
         let orchestrated =
             self.inner.orchestrated_size.lock().as_ref().map(|size| size.voters.get());
         let stored = self.replica().intended_membership().target_voters;
-        // A cluster that was restored from an older backup can't store a target until it is finalized.
+        // The initial members report `bootstrap --voters` until the cluster has stored it.
         let initial = || {
             let reports = self.replica().node_reports().into_values();
             reports.filter_map(|report| Some(report.membership?.initial_target)).max()

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, FutureExt as _};
-use llm_config_domain::{Basis, Clearance, Environment, Feature, query};
+use llm_config_domain::{Basis, Clearance, Environment};
 use llm_config_replica::{Replica, View};
 
 use crate::Service;
@@ -94,11 +94,6 @@ impl Core {
             self.metrics.error(operation, error.code());
         }
         result
-    }
-
-    /// Returns whether the cluster's active format includes a feature.
-    pub(crate) fn supports(&self, feature: Feature) -> Result<bool> {
-        Ok(query::meta(&self.replica.view())?.supports(feature))
     }
 
     pub(crate) fn view(&self) -> Result<(View, u64)> {

@@ -1,8 +1,8 @@
 //! Builds commands, submits them to the replica and converts the results.
 
 use llm_config_domain::{
-    AuditKind, AuditQuery, CheckedCommand, Clearance, Command, Feature, Operation, Outcome,
-    Rejection, RequestId, audit, limits, query, unchanged,
+    AuditKind, AuditQuery, CheckedCommand, Clearance, Command, Operation, Outcome, Rejection,
+    RequestId, audit, limits, query, unchanged,
 };
 
 use super::{Context, Core};
@@ -42,14 +42,8 @@ impl Core {
         if unchanged::applies_to(&command.operation) {
             // A stale follower could mistake a change for a repetition.
             self.catch_up(context.deadline).await?;
-            let (view, revision) = self.view()?;
-            if let Some(outcome) = unchanged::check_ahead(&view, self.now_ms(), &command)? {
-                is_unchanged = true;
-                // Until the upgrade is finalized, the state machine would write the record again.
-                if !self.supports(Feature::UnchangedPuts)? {
-                    return Ok(Commit { outcome, revision, replayed: false, is_unchanged });
-                }
-            }
+            let view = self.replica.view();
+            is_unchanged = unchanged::check_ahead(&view, self.now_ms(), &command)?.is_some();
         }
         match self.submit(context, command).await? {
             Ok(commit) => Ok(Commit { is_unchanged, ..commit }),
@@ -66,10 +60,7 @@ impl Core {
         idempotency_key: Option<String>,
     ) -> Result<Command> {
         let mut origin = context.caller.origin(self.replica.node_id());
-        // Older members can't decode a clearance, and nothing is protected until they are upgraded.
-        if context.clearance.is_some() && self.supports(Feature::ApprovalPolicies)? {
-            origin.clearance.clone_from(&context.clearance);
-        }
+        origin.clearance.clone_from(&context.clearance);
         origin.basis.clone_from(&context.basis);
         let command = Command::new(context.caller.name.to_string(), operation).from_origin(origin);
         if command.size() > limits::COMMAND_BYTES_MAX {

@@ -341,7 +341,7 @@ pub fn stable_variant(source: Environment, version: u64) -> String {
     format!("{source}@{version}")
 }
 
-/// Returns the variant of a rollout's candidate. Rollouts from older releases have no ID.
+/// Returns the variant of a rollout's candidate. A rollout without a stored lifecycle has no ID.
 #[must_use]
 pub fn candidate_variant(rollout_id: Option<u64>, version: u64) -> String {
     format!("rollout@{}", rollout_id.unwrap_or(version))

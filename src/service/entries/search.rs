@@ -137,13 +137,7 @@ impl Service {
     }
 
     /// Returns the latest revisions, each as one changed entry plus the number of other changes in
-    /// that revision.
-    pub async fn recent(&self, context: &Context, limit: usize) -> Result<Vec<(Entry, usize)>> {
-        Ok(self.recent_changes(context, limit).await?.revisions)
-    }
-
-    /// Like [`Self::recent`], but also says whether the search ended early.
-    #[doc(hidden)]
+    /// that revision, and whether the search ended early.
     pub async fn recent_changes(&self, context: &Context, limit: usize) -> Result<search::Recent> {
         self.readable(context, &ReadOptions::default(), move |view, permissions| {
             Ok(search::recent(view, permissions, limit)?)

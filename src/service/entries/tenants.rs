@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use futures::FutureExt as _;
 use llm_config_domain::tenants::{Position, TenantPattern};
-use llm_config_domain::{Address, Entry, Environment, Feature, Permissions, query};
+use llm_config_domain::{Address, Entry, Environment, Permissions, query};
 use llm_config_replica::View;
 
 use super::read::needs;
@@ -64,7 +64,6 @@ impl Service {
             let mut read = request.page.read;
             read.min_revision = read.min_revision.max(position.as_ref().map(|at| at.revision));
             self.fresh(context, &read, &needs).await?;
-            self.check_tenant_support()?;
             let staleness_ms =
                 staleness(self.replica())?.as_millis().try_into().unwrap_or(u64::MAX);
             let is_first = position.is_none();
@@ -113,15 +112,6 @@ impl Service {
             Ok(TenantEntries { page, staleness_ms, warning })
         };
         self.counted_in(context, "list", named(&request.environment), work.boxed()).await
-    }
-
-    /// Fails while the cluster may have an older node. That node couldn't parse a multi-tenant
-    /// client's report, so it could neither list clients nor advance rollouts.
-    pub(crate) fn check_tenant_support(&self) -> Result<()> {
-        if self.supports(Feature::Tenants)? {
-            return Ok(());
-        }
-        Err(ServiceError::not_ready("multi-tenant configs require all nodes to be upgraded"))
     }
 }
 

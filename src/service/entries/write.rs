@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use llm_config_domain::{
     AuditKind, Basis, CheckedCommand, Compare, Delete, Operation, Outcome, Set, Txn, TxnOp,
-    TxnResult, limits, rollouts,
+    TxnResult, limits,
 };
 
 use crate::approvals::advisory;
@@ -117,20 +117,14 @@ impl Service {
         let has_secrets = AtomicBool::new(false);
         let build = || async {
             // Recheck on every attempt, since an entry may have become a secret in the meantime.
-            let secret = self.secrets_to_write(context, &plain, &choices).await?;
+            let secret = self.secrets_in(&plain, &choices)?;
             check_plaintexts(&plain, &choices, &secret)?;
             let is_sealed = secret.contains(&true);
             has_secrets.store(is_sealed, Ordering::Relaxed);
             let key = idempotency_key.clone().filter(|_| !is_sealed);
-            let mut command = CheckedCommand::new(self.command(context, plain.clone(), key)?)?;
+            let command = CheckedCommand::new(self.command(context, plain.clone(), key)?)?;
             let check = self.check_values(context, &plain).await?;
             if !is_sealed {
-                if let Operation::Set(set) = &plain
-                    && rollouts::subject(&set.address).is_some()
-                    && let Some(start) = rollouts::with_explicit_start(&self.replica().view(), set)?
-                {
-                    command.operation = Operation::Txn(start);
-                }
                 return Ok((command, check));
             }
             // Use a keyed digest, because anyone who can read the log could brute-force a plain

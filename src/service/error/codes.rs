@@ -82,8 +82,8 @@ codes! {
         "Another membership change is in progress, or a member's state prevents the change."
         "Read `detail`, and check the members with `llm-config cluster list`.";
     UPGRADE_PENDING CONFLICT FailedPrecondition false "wm" "Upgrade pending"
-        "The request needs a finalized upgrade, or the upgrade cannot be finalized yet."
-        "Read `detail`. Upgrade every member, then run `llm-config cluster finalize`.";
+        "The request needs a finalized upgrade or a newer client, or the upgrade cannot be finalized yet."
+        "Read `detail`. Upgrade the client, or upgrade every member and then run `llm-config cluster finalize`.";
     UPLOAD_FAILED CONFLICT FailedPrecondition false "w" "Upload failed"
         "The node could not upload or verify an off-site backup."
         "Read `detail`, fix the cause, and run `llm-config backup upload` again.";

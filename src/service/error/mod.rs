@@ -280,6 +280,11 @@ impl ServiceError {
         ServiceError::NotReady { reason: reason.into() }
     }
 
+    /// `reason` must name the upgrade step that the caller has to take.
+    pub fn upgrade_pending(reason: impl Into<String>) -> Self {
+        ServiceError::UpgradePending { reason: reason.into() }
+    }
+
     pub fn too_large(what: &'static str, limit: usize) -> Self {
         ServiceError::PayloadTooLarge { what: what.into(), limit: limit as u64 }
     }
@@ -433,8 +438,8 @@ impl ServiceError {
             ProposeError::NotReady => {
                 ServiceError::not_ready("it has not joined a bootstrapped cluster yet")
             }
-            ProposeError::OlderMember => ServiceError::not_ready(
-                "this request requires all cluster members to be upgraded to this release",
+            ProposeError::Migrating => ServiceError::not_ready(
+                "the cluster accepts writes once it has migrated its data format, which needs a quorum and no running member older than 0.6",
             ),
             ProposeError::NotFinalized => ServiceError::UpgradePending {
                 reason: "this feature needs a finalized upgrade; upgrade every member, then run `llm-config cluster finalize`".into(),
@@ -739,7 +744,7 @@ mod tests {
         let table = [
             (ProposeError::NoLeader, "NO_LEADER", "no"),
             (ProposeError::NotReady, "NOT_READY", "no"),
-            (ProposeError::OlderMember, "NOT_READY", "no"),
+            (ProposeError::Migrating, "NOT_READY", "no"),
             (ProposeError::NotFinalized, "UPGRADE_PENDING", "no"),
             (ProposeError::Overloaded, "OVERLOADED", "no"),
             (ProposeError::StorageFull("node 1".into()), "STORAGE_FULL", "no"),

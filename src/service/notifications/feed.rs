@@ -1,6 +1,6 @@
 //! Reads the undelivered events of one log, and replicates how far their delivery has come.
 
-use llm_config_domain::{Command, Feature, Meta, Operation};
+use llm_config_domain::{Command, Meta, Operation};
 
 use super::queue::Queue;
 use super::{AGE_MS_MAX, audited, event};
@@ -95,10 +95,9 @@ impl Feed {
     }
 
     /// Replicates the position. Deliveries continue if this fails, for example on a full disk.
-    pub(super) async fn record_position(&self, service: &Service, meta: &Meta) {
+    pub(super) async fn record_position(&self, service: &Service) {
         let operation = match self.log {
             Log::Changes => Operation::AdvanceNotifications(self.position()),
-            Log::Audit(_) if !meta.supports(Feature::AuditNotifications) => return,
             Log::Audit(_) => Operation::AdvanceAuditNotifications(self.position()),
         };
         if let Err(error) =

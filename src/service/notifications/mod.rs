@@ -14,7 +14,7 @@ mod webhook;
 
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Feature, query};
+use llm_config_domain::query;
 use llm_config_replica::Role;
 use tokio_util::sync::CancellationToken;
 
@@ -90,9 +90,6 @@ impl Notifier {
         // A new or deposed leader may not have applied the latest position yet.
         service.catch_up(service.deadline(None)).await?;
         let meta = query::meta(&replica.view())?;
-        if !meta.supports(Feature::Notifications) {
-            return Ok(ROUND_INTERVAL);
-        }
         let started_at_ms = time_at(self.started_at, service.now_ms());
         let is_delivering = self.delivered_at_ms.is_some_and(|at_ms| {
             Duration::from_millis(now_ms.saturating_sub(at_ms)) <= BACKOFF_MAX
@@ -115,7 +112,7 @@ impl Notifier {
                 );
             }
             if !is_skipping && (feed.recorded(&meta) == 0 || feed.position() > position) {
-                feed.record_position(service, &meta).await;
+                feed.record_position(service).await;
             }
         }
         let Some((feed, index)) = self.next_event() else {
@@ -125,7 +122,7 @@ impl Notifier {
         let position = self.feeds[feed].position();
         let delay = self.deliver(service, feed, index, now_ms).await;
         if self.feeds[feed].position() > position {
-            self.feeds[feed].record_position(service, &meta).await;
+            self.feeds[feed].record_position(service).await;
         }
         Ok(delay)
     }

@@ -6,8 +6,8 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use llm_config_domain::effects::{Point, version_at};
 use llm_config_domain::{
-    Action, AuditKind, Command, Delete, Feature, Need, Operation, Outcome, Rollback, Txn, TxnOp,
-    TxnResult, UNREACHABLE_VERSION, ValueOrigin, applied_at,
+    Action, AuditKind, Command, Delete, Need, Operation, Outcome, Rollback, Txn, TxnOp, TxnResult,
+    UNREACHABLE_VERSION, ValueOrigin, applied_at,
 };
 use serde_json::json;
 
@@ -214,7 +214,7 @@ impl Service {
             match (txn.success.first(), &options.propose) {
                 (None, _) => {}
                 (Some(first), Some(why)) => {
-                    let plan = self.plan_context(&prepared.draft)?;
+                    let plan = plan_context(&prepared.draft);
                     let txn = &self.encrypted(context, txn, &prepared.is_secret).await?;
                     let change =
                         self.propose_txn(context, first.address(), why, txn, plan, identity);
@@ -232,23 +232,6 @@ impl Service {
             }
             return Ok(AppliedPlan { plan: prepared.plan, proposal, revision, replayed: false });
         }
-    }
-
-    fn plan_context(&self, draft: &Draft) -> Result<PlanContext> {
-        let purpose = match draft.origin {
-            ValueOrigin::Undo => Some(Purpose::Restore),
-            ValueOrigin::Edit | ValueOrigin::Promotion => {
-                draft.import.as_ref().map(|import| import.purpose())
-            }
-        };
-        let mut author_plan =
-            AuthorPlan { notices: notices::to_stored(&draft.notices), ..AuthorPlan::default() };
-        if let Some(from) = draft.promoted_from
-            && self.supports(Feature::ValueOrigins)?
-        {
-            author_plan.promoted_from = Some(from.to_string());
-        }
-        Ok(PlanContext { purpose, author_plan })
     }
 
     /// Validates and encrypts the secrets in a transaction that is about to be proposed.
@@ -302,7 +285,7 @@ impl Service {
         let Prepared { draft, is_secret, basis, .. } = prepared;
         let context = &context.based_on(basis.clone());
         let txn = &rejecting_failed_comparison(draft.txn.clone());
-        let kind = self.audit_kind(intent, prepared)?;
+        let kind = audit_kind(intent, prepared);
         let build = || async {
             let values = self.for_validation(context, txn).await?;
             let check = self.check_values(context, &values).await?;
@@ -323,31 +306,37 @@ impl Service {
         }
         Ok(commit)
     }
+}
 
-    /// Returns the type of the audit record for a plan that has writes.
-    fn audit_kind(&self, intent: &Intent, prepared: &Prepared) -> Result<AuditKind> {
-        let Prepared { plan, draft, basis, .. } = prepared;
-        let first = &draft.txn.success[0];
-        if is_single(&draft.txn) {
-            // Earlier formats exempt a rotation from approval only if it is an ordinary write.
-            let is_exempt = !plan.needs_approval && !self.bypass_needs(first.address())?.is_empty();
-            match (intent, first) {
-                (Intent::Write { .. }, TxnOp::Set(_)) => return Ok(AuditKind::ConfigSet),
-                (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(_)) => {
-                    return Ok(AuditKind::ConfigDelete);
-                }
-                _ if draft.restored_version.is_some() && !is_exempt => {
-                    return Ok(AuditKind::ConfigRollback);
-                }
-                _ => {}
+fn plan_context(draft: &Draft) -> PlanContext {
+    let purpose = match draft.origin {
+        ValueOrigin::Undo => Some(Purpose::Restore),
+        ValueOrigin::Edit | ValueOrigin::Promotion => {
+            draft.import.as_ref().map(|import| import.purpose())
+        }
+    };
+    let author_plan = AuthorPlan {
+        promoted_from: draft.promoted_from.map(|from| from.to_string()),
+        notices: notices::to_stored(&draft.notices),
+        ..AuthorPlan::default()
+    };
+    PlanContext { purpose, author_plan }
+}
+
+/// Returns the type of the audit record for a plan that has writes.
+fn audit_kind(intent: &Intent, prepared: &Prepared) -> AuditKind {
+    let Prepared { draft, basis, .. } = prepared;
+    if is_single(&draft.txn) {
+        match (intent, &draft.txn.success[0]) {
+            (Intent::Write { .. }, TxnOp::Set(_)) => return AuditKind::ConfigSet,
+            (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(_)) => {
+                return AuditKind::ConfigDelete;
             }
+            _ if draft.restored_version.is_some() => return AuditKind::ConfigRollback,
+            _ => {}
         }
-        // The state machine only sees the basis after the upgrade is finalized.
-        if basis.is_rollback() && self.supports(Feature::Effects)? {
-            return Ok(AuditKind::ConfigRollback);
-        }
-        Ok(AuditKind::ConfigTxn)
     }
+    if basis.is_rollback() { AuditKind::ConfigRollback } else { AuditKind::ConfigTxn }
 }
 
 /// Fails unless the plan is the reviewed one, has no errors, and its conflicts are accepted.

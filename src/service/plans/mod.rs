@@ -167,7 +167,7 @@ impl Service {
         let mut plan = self.describe_draft(context, view, comparisons, &mut draft, &masked)?;
         let basis = Basis::new(&draft.needs, Some(plan.revision))
             .with_secrets(&is_secret, &draft.choices)
-            .with_origin(draft.origin, &query::meta(view)?);
+            .with_origin(draft.origin);
         let mut failure = None;
         // A past change is only shown, so nothing can prevent it.
         if draft.earlier.is_none() {

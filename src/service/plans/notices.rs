@@ -88,7 +88,7 @@ impl Topic {
             Self::Key => "key",
             Self::Metadata => "metadata",
             Self::Plaintext => "plaintext",
-            // Released clients only print the topics that they know.
+            // Clients only print the topics that they know.
             Self::Prompt | Self::Unrenderable => "prompt",
             Self::Empty => "empty",
             Self::Expected => "expected",

@@ -180,7 +180,6 @@ fn list(
         let mut walk = if let Some((walk, versions)) = progress {
             if page.items.len() == limit || reader.bytes >= PAGE_BYTES {
                 page.next_cursor = Some(match selection.namespace {
-                    // Older nodes accept this form too.
                     Some(_) => listing.cursor(&revision),
                     None => listing.cursor(&format!("{revision} {namespace}")),
                 });

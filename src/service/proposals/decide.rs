@@ -5,8 +5,8 @@ use futures::FutureExt as _;
 use llm_config_domain::approvals::Approved;
 use llm_config_domain::limits::APPROVALS_MAX;
 use llm_config_domain::{
-    Action, Basis, Clearance, Delete, Feature, Need, Operation, Set, Step, Txn, TxnOp,
-    UNREACHABLE_VERSION, limits, query,
+    Action, Basis, Clearance, Delete, Need, Operation, Set, Step, Txn, TxnOp, UNREACHABLE_VERSION,
+    limits,
 };
 
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
@@ -77,15 +77,14 @@ impl Service {
                 };
                 let author = proposal.by.name.clone();
                 let mut approved = Approved { received, revision, author, ..Approved::default() };
-                if !txn.success.is_empty() && self.supports(Feature::Reviews)? {
+                if !txn.success.is_empty() {
                     approved.proposal.clone_from(id);
                     approved.approvers = proposal.approvers().map(str::to_owned).collect();
                 }
                 let needs = if txn.step == Some(Step::Approve) { &needs[..] } else { &[] };
                 let mut basis = Basis::new(needs, Some(revision));
                 if !txn.success.is_empty() {
-                    basis =
-                        basis.with_origin(proposal.origin(), &query::meta(&self.replica().view())?);
+                    basis = basis.with_origin(proposal.origin());
                 }
                 let context = context.based_on(basis);
                 let context = &context.cleared(Clearance::Approved(approved));

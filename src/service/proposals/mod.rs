@@ -19,7 +19,6 @@ use llm_config_domain::{
 };
 use llm_config_replica::View;
 
-use crate::approvals::people::ReviewContext;
 use crate::approvals::stored::{self, Change, Proposal};
 use crate::error::{Result, ServiceError};
 use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
@@ -66,9 +65,9 @@ impl ProposalScope {
         Ok(Address { namespace, key, environment: self.environment })
     }
 
-    fn find(&self, view: &View, id: &str, review: ReviewContext) -> Result<Change> {
+    fn find(&self, view: &View, id: &str, now_ms: u64) -> Result<Change> {
         let unknown = || stored::not_found(id, &self.namespace, self.environment);
-        Change::find(view, &self.change(id)?, review)?.ok_or_else(unknown)
+        Change::find(view, &self.change(id)?, now_ms)?.ok_or_else(unknown)
     }
 }
 
@@ -105,7 +104,7 @@ impl Service {
             self.catch_up(context.deadline).await?;
         }
         if is_done()? {
-            scope.find(&self.replica().view(), id, self.review_context()).map(Some)
+            scope.find(&self.replica().view(), id, self.now_ms()).map(Some)
         } else {
             Ok(None)
         }
@@ -119,8 +118,8 @@ impl Service {
     ) -> Result<Change> {
         let scope = scope.clone();
         let id = id.to_owned();
-        let review = self.review_context();
-        self.on_view(context, move |view, _| scope.find(view, &id, review)).await
+        let now_ms = self.now_ms();
+        self.on_view(context, move |view, _| scope.find(view, &id, now_ms)).await
     }
 
     /// Returns the scope of the proposal whose ID is `target.key`. The namespace `*` searches all
@@ -137,7 +136,7 @@ impl Service {
             let namespace = address.namespace.proposal_target()?;
             let scope = ProposalScope { namespace, environment: address.environment };
             let is_proposal = permissions.satisfies(&scope.need(Action::Read))
-                && scope.find(&self.replica().view(), id.as_str(), self.review_context()).is_ok();
+                && scope.find(&self.replica().view(), id.as_str(), self.now_ms()).is_ok();
             is_proposal.then_some(scope)
         });
         match (scopes.next(), scopes.next()) {
@@ -211,11 +210,7 @@ impl Service {
 
     /// Evaluates a proposal against this node's current state.
     fn evaluate_proposal(&self, entry: Entry, proposal: Proposal) -> Result<Change> {
-        Change::evaluate(&self.replica().view(), entry, proposal, self.review_context())
-    }
-
-    fn review_context(&self) -> ReviewContext {
-        ReviewContext { role_groups: self.access.policy().role_groups(), now_ms: self.now_ms() }
+        Change::evaluate(&self.replica().view(), entry, proposal, self.now_ms())
     }
 
     async fn list_changes(
@@ -229,9 +224,9 @@ impl Service {
     ) -> Result<Listed<Change>> {
         let kind = Workflow::Proposal;
         let query = WorkflowQuery { kind, namespace, environment, inherited, ended, page };
-        let review = self.review_context();
+        let now_ms = self.now_ms();
         let read = move |view: &View, address: &Address| {
-            let change = Change::find(view, address, review)?;
+            let change = Change::find(view, address, now_ms)?;
             let change = change.filter(|change| change.entry.deleted() == ended);
             Ok(change.map(|change| (change.entry.size(), change)))
         };

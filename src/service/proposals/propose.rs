@@ -5,10 +5,10 @@ use std::collections::HashSet;
 
 use futures::FutureExt as _;
 use llm_config_domain::{
-    APPROVAL_POLICY_KEY, Action, Address, Command, Compare, Environment, Feature, Key, Operation,
-    Set, Step, Txn, TxnOp, Value, limits, query,
+    APPROVAL_POLICY_KEY, Action, Address, Command, Compare, Environment, Key, Operation, Set, Step,
+    Txn, TxnOp, Value, limits, query,
 };
-use llm_config_replica::{ProposeError, View};
+use llm_config_replica::View;
 use sha2::{Digest, Sha256};
 
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
@@ -168,8 +168,8 @@ impl Service {
     pub(crate) fn proposed_at(&self, revision: u64) -> Result<Change> {
         let view = self.replica().view();
         let written = query::changes(&view, revision, 1)?.pop().and_then(|mut at| at.changes.pop());
-        let change = written
-            .map(|written| Change::find(&view, &written.entry.address, self.review_context()));
+        let change =
+            written.map(|written| Change::find(&view, &written.entry.address, self.now_ms()));
         change.transpose()?.flatten().ok_or(ServiceError::IdempotencyKeyReused)
     }
 
@@ -201,8 +201,7 @@ impl Service {
             }
             let bytes = proposal.to_value(PROPOSAL_BYTES_MAX)?.as_bytes().len();
             let author_plan = plan.author_plan.clone().within(PROPOSAL_BYTES_MAX - bytes);
-            (proposal.plan, proposal.attachment) =
-                author_plan.split(self.supports(Feature::Attachments)?)?;
+            (proposal.plan, proposal.attachment) = author_plan.split()?;
             let set = proposal.to_set(scope.change(&id)?)?;
             let set = Set { comment: comment.to_owned(), expected_version: Some(0), ..set };
             let step = Txn { step: Some(Step::Propose), ..Txn::default() };
@@ -228,7 +227,7 @@ impl Service {
     ) -> Result<Option<Change>> {
         let scope = scope.clone();
         let proposal = proposal.clone();
-        let review = self.review_context();
+        let now_ms = self.now_ms();
         self.on_view(context, move |view, _| {
             let mut pending = 0;
             let mut duplicate: Option<Address> = None;
@@ -253,7 +252,7 @@ impl Service {
                 },
             )?;
             match duplicate {
-                Some(address) => Change::find(view, &address, review),
+                Some(address) => Change::find(view, &address, now_ms),
                 None if pending < PENDING_MAX => Ok(None),
                 None => {
                     let what = format!(
@@ -340,11 +339,8 @@ pub(crate) fn check_proposable(
         if !keys.insert(address) {
             return invalid(format!("{} is modified more than once", address.key));
         }
-        if new_secrets.contains(&address) {
-            if !query::meta(view)?.supports(Feature::ProposedSecrets) {
-                return Err(ServiceError::from_propose_error(ProposeError::NotFinalized, false));
-            }
-        } else if let Some(value) = value
+        if !new_secrets.contains(&address)
+            && let Some(value) = value
             && (value.is_secret() || replaces_secret(view, address)?)
         {
             return Err(no_secrets(&address.key));

@@ -4,13 +4,12 @@ use llm_config_domain::rollouts::{
     Found, PauseKind, check_ignored_tokens, pause_reason, stable_change, subject,
 };
 use llm_config_domain::{
-    Action, Address, AuditKind, Basis, Command, Environment, Feature, Need, Operation, Transition,
-    Txn, TxnOp, applied_at, query,
+    Action, Address, AuditKind, Basis, Command, Environment, Need, Operation, Txn, TxnOp,
+    applied_at, query,
 };
 use llm_config_values::rollout::{Next, key_for, percent};
 use serde_json::Number;
 
-use super::gate::manual_pause_reason;
 use super::status::{RolloutState, RolloutStatus, no_rollout, plan};
 use super::{fingerprint, steps};
 use crate::approvals::author_plan::AuthorPlan;
@@ -192,7 +191,11 @@ impl Service {
         let next = match action {
             RolloutAction::Abort => return Ok(steps::abort(status, note)),
             RolloutAction::Pause => {
-                let reason = manual_pause_reason(&context.caller.name, note);
+                let reason = if note.trim().is_empty() {
+                    format!("paused by {}", context.caller.name)
+                } else {
+                    note.to_owned()
+                };
                 return steps::pause(status, PauseKind::Manual, &reason);
             }
             RolloutAction::Resume if status.state == RolloutState::Running => {
@@ -242,7 +245,6 @@ impl Service {
         let mut status = status.clone();
         let mut ignored_tokens = Vec::new();
         if !request.ignored_tokens.is_empty() {
-            self.require(Feature::GuardedRollouts)?;
             ignored_tokens = [&status.ignored_tokens[..], &request.ignored_tokens].concat();
             ignored_tokens.sort();
             ignored_tokens.dedup();
@@ -339,14 +341,6 @@ impl Service {
         identity: Option<&Command>,
         before: Option<RolloutStatus>,
     ) -> Result<Option<Found>> {
-        // Plain writes start and abort rollouts until every member supports transitions.
-        if !self.supports(Feature::RolloutLifecycles)? {
-            txn.transition.take_if(|step| matches!(step, Transition::Start | Transition::Abort));
-        }
-        // Before format 9, the kind of a pause is not stored. Nothing else can be in the details then.
-        if !self.supports(Feature::GuardedRollouts)? {
-            txn.rollout_details = None;
-        }
         let updated = before.as_ref().filter(|before| !before.state.has_ended());
         if let Some(evidence) = updated.and_then(|before| before.evidence) {
             txn.rollout_details.get_or_insert_default().evidence = Some(evidence);

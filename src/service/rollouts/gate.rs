@@ -32,9 +32,9 @@ pub(super) enum Verdict {
     Accepted,
     /// A client hasn't reported since the rollout started. It may have exited.
     Unseen,
-    /// An older client rejected some rollout, but hasn't reported since its configuration changed.
+    /// A client rejected some rollout in text, but hasn't reported since its configuration changed.
     Outdated,
-    /// An older client rejects another rollout. It reports one problem, so it may reject this one too.
+    /// A client rejects another rollout in text. It reports one problem, so it may reject this one too.
     Unconfirmed(String),
     /// The running client with this ID predicts a failure.
     Predicted {
@@ -193,21 +193,9 @@ fn was_paused_since(view: &View, status: &RolloutStatus, revision: u64) -> Resul
 
 fn is_paused_by_client(lifecycle: &Lifecycle) -> bool {
     match lifecycle.pause_kind() {
-        // Before format 9, a pause only has its reason.
+        // A pause that was stored before format 9 only has its reason.
         PauseKind::Unspecified => describes_rejection(&lifecycle.paused),
         kind => matches!(kind, PauseKind::Rejection | PauseKind::Prediction),
-    }
-}
-
-/// Returns the reason for a user's pause. It never reads like a pause for a rejection, which before
-/// format 9 would dismiss the rejections of clients that have exited.
-pub(super) fn manual_pause_reason(user: &str, note: &str) -> String {
-    if note.trim().is_empty() {
-        format!("paused by {user}")
-    } else if describes_rejection(&note.replace(char::is_control, " ")) {
-        format!("paused by {user}: {note}")
-    } else {
-        note.to_owned()
     }
 }
 
@@ -244,17 +232,5 @@ fn describe(
     } else {
         // The name of one tenant's service could identify that tenant to the others.
         format!("client {id} rejects a candidate value; {see_clients} name and problem")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn manual_pause_is_not_mistaken_for_a_rejection() {
-        assert!(!describes_rejection(&manual_pause_reason("ada", "client Acme rejects the tone")));
-        assert_eq!(manual_pause_reason("ada", "high latency"), "high latency");
-        assert_eq!(manual_pause_reason("ada", ""), "paused by ada");
     }
 }

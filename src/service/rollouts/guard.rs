@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use llm_config_domain::Environment;
 use llm_config_domain::effects::production_readers;
 use llm_config_domain::rollouts::Evidence;
-use llm_config_domain::{Environment, Feature};
 use llm_config_proto::internal::clients_call::Call;
 use llm_config_proto::internal::{self as pb, Assessment, AssessmentsQuery, Counts};
 use llm_config_replica::Role;
@@ -91,11 +91,6 @@ impl Merged {
 }
 
 impl Service {
-    /// Returns whether the cluster's active format allows guarded rollouts.
-    pub fn supports_guarded_rollouts(&self) -> bool {
-        self.access.policy().supports(Feature::GuardedRollouts)
-    }
-
     /// Judges the reports of all nodes, and adds the evidence to `status`. Returns the reason if the
     /// rollout must be aborted. `ahead` is added to the time for which the candidate has been in use.
     pub(super) async fn assess(

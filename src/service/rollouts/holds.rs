@@ -4,8 +4,8 @@
 //! withdrawn its prediction. If it exits first, or if anything else is wrong with the rollout, the
 //! hold becomes an ordinary pause, which only a user can end.
 
+use llm_config_domain::Txn;
 use llm_config_domain::rollouts::{Lifecycle, PauseKind, pause_kind, pause_reason};
-use llm_config_domain::{Feature, Txn};
 use llm_config_proto::v1::ReportedClient;
 
 use super::gate::{Verdict, predicts};
@@ -18,26 +18,6 @@ use crate::error::Result;
 const RESUMES: &str = "the rollout resumes once the client renders the candidate";
 
 impl Service {
-    /// Returns the pause that a verdict calls for, if any.
-    pub(super) fn pause_for(
-        &self,
-        status: &RolloutStatus,
-        verdict: Verdict,
-    ) -> Result<Option<Txn>> {
-        let txn = match verdict {
-            Verdict::Predicted { reason, client } if self.supports(Feature::RolloutHolds)? => {
-                tracing::warn!(rollout = %status.step.address, id = status.id, reason, "holding rollout");
-                let reason = format!("{reason}, as predicted from earlier renders; {RESUMES}");
-                steps::hold(status, &reason, client)?
-            }
-            Verdict::Predicted { reason, .. }
-            | Verdict::Rejected(reason)
-            | Verdict::Unconfirmed(reason) => pause(status, PauseKind::Rejection, &reason)?,
-            Verdict::Accepted | Verdict::Unseen | Verdict::Outdated => return Ok(None),
-        };
-        Ok(Some(txn))
-    }
-
     /// Returns the transaction that ends or updates the hold of the client `holder`, or `None` to
     /// keep waiting. `is_complete` says whether the survey has the report of every client.
     pub(super) fn review_hold(
@@ -49,7 +29,7 @@ impl Service {
     ) -> Result<Option<Txn>> {
         let verdict = self.survey_verdict(status, survey)?;
         if matches!(verdict, Verdict::Rejected(_)) {
-            return self.pause_for(status, verdict);
+            return pause_for(status, verdict);
         }
         let mut reports = survey.clients.iter().filter(|client| has_id(client, holder)).peekable();
         let is_running = reports.peek().is_some();
@@ -58,7 +38,7 @@ impl Service {
         }
         // The reason must identify a client that the rollout still waits for.
         if matches!(verdict, Verdict::Predicted { .. }) {
-            return self.pause_for(status, verdict);
+            return pause_for(status, verdict);
         }
         if !is_running || !is_complete {
             return Ok(None);
@@ -71,6 +51,22 @@ impl Service {
         tracing::info!(rollout = %status.step.address, id = status.id, "resuming held rollout");
         steps::release(status).map(Some)
     }
+}
+
+/// Returns the pause that a verdict calls for, if any.
+pub(super) fn pause_for(status: &RolloutStatus, verdict: Verdict) -> Result<Option<Txn>> {
+    let txn = match verdict {
+        Verdict::Predicted { reason, client } => {
+            tracing::warn!(rollout = %status.step.address, id = status.id, reason, "holding rollout");
+            let reason = format!("{reason}, as predicted from earlier renders; {RESUMES}");
+            steps::hold(status, &reason, client)?
+        }
+        Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => {
+            pause(status, PauseKind::Rejection, &reason)?
+        }
+        Verdict::Accepted | Verdict::Unseen | Verdict::Outdated => return Ok(None),
+    };
+    Ok(Some(txn))
 }
 
 pub(super) fn pause(status: &RolloutStatus, kind: PauseKind, reason: &str) -> Result<Txn> {

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::gate::{Verdict, predicts};
 use super::guard::Gaps;
-use super::holds::pause;
+use super::holds::{pause, pause_for};
 use super::status::{RolloutState, RolloutStatus};
 use super::steps;
 use crate::Service;
@@ -312,8 +312,7 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
                 Verdict::Rejected(_) | Verdict::Predicted { .. }
             );
             if is_rejected
-                && let Some(pause) =
-                    service.pause_for(&status, service.current_verdict(&status).await?)?
+                && let Some(pause) = pause_for(&status, service.current_verdict(&status).await?)?
             {
                 pause
             } else {
@@ -329,7 +328,7 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
             match service.survey_verdict(&status, &survey)? {
                 Verdict::Accepted if is_complete => step,
                 Verdict::Unseen if is_complete && round.now_ms >= patience_ms => step,
-                verdict => match service.pause_for(&status, verdict)? {
+                verdict => match pause_for(&status, verdict)? {
                     Some(pause) => pause,
                     None => return Ok(Visited::Running { check_at_ms: round.now_ms }),
                 },

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use llm_config_domain::rollouts::{check_users, rollout};
-use llm_config_domain::{Action, Address, Details, Feature, JsonValue, Need, Txn, query};
-use llm_config_replica::ProposeError;
+use llm_config_domain::{Action, Address, Details, JsonValue, Need, Txn, query};
 use llm_config_values::json::RawValue;
 use llm_config_values::rollout::{Labels, Rollout, percent};
 use serde_json::Number;
@@ -99,13 +98,6 @@ impl Service {
 
     pub(crate) fn start_txn(&self, request: &StartRolloutRequest) -> Result<Txn> {
         let ((stable, address), (value, steps)) = (addresses(&request.target)?, request.parse()?);
-        // A proposal would only fail when it is approved.
-        if !request.users.is_empty() {
-            self.require(Feature::RolloutUsers)?;
-        }
-        if request.guarded {
-            self.require(Feature::GuardedRollouts)?;
-        }
         let rollout = Rollout {
             value: &value,
             from: self.check_startable(&stable, &address)?,
@@ -116,13 +108,6 @@ impl Service {
             abort_on: request.abort_on.clone(),
         };
         steps::start(&address, &rollout, request)
-    }
-
-    pub(super) fn require(&self, feature: Feature) -> Result<()> {
-        if self.supports(feature)? {
-            return Ok(());
-        }
-        Err(ServiceError::from_propose_error(ProposeError::NotFinalized, false))
     }
 
     /// Returns the stable entry's version if a rollout can start.

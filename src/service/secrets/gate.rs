@@ -16,8 +16,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use llm_config_domain::{
-    Action, Address, AuditKind, AuditTarget, Entry, Environment, Feature, JsonValue, Need,
-    Operation, Permissions, Sealed, Txn, Value, key_ring, query, schemas,
+    Action, Address, AuditKind, AuditTarget, Entry, Environment, JsonValue, Need, Operation,
+    Permissions, Sealed, Txn, Value, key_ring, query, schemas,
 };
 use llm_config_replica::View;
 use llm_config_values::json::same_text;
@@ -98,16 +98,10 @@ impl Service {
             return result;
         }
 
-        // Older members can't decode the newer event type.
-        let kind = if self.supports(Feature::SecretComparisons)? {
-            AuditKind::SecretCompare
-        } else {
-            AuditKind::SecretReveal
-        };
         let target = |(address, version)| AuditTarget { address, version };
         let targets = Vec::from_iter(opened.into_iter().map(target));
         let detail = |count| format!("{count} secrets compared, none returned");
-        self.audit_entries_before(context, kind, &targets, detail).await?;
+        self.audit_entries_before(context, AuditKind::SecretCompare, &targets, detail).await?;
         result
     }
 

@@ -1,12 +1,11 @@
 //! Requests that inspect the key ring or start a rotation.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    AuditKind, DataKey as StoredKey, Feature, KeyRotation, Meta, Operation, Rejection, RequestId,
-    key_ring, limits, query,
+    AuditKind, DataKey as StoredKey, KeyRotation, Meta, Operation, Rejection, RequestId, key_ring,
+    limits, query,
 };
 use llm_config_replica::View;
 use serde::Deserialize;
@@ -16,7 +15,7 @@ use utoipa::ToSchema;
 use super::index::KeyStatus;
 use super::values::{master_id, next_key, stored, unavailable, wrapped};
 use super::wrapping::key_problem;
-use super::{DIGEST_OWNER, KeyError, MasterKey, MasterKeys, name_of};
+use super::{DIGEST_OWNER, KeyError, MasterKeys, name_of};
 use crate::auth::manage::AUTH;
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
@@ -24,9 +23,6 @@ use crate::{Context, Service};
 const REWRAP_BATCH: usize = 1024;
 /// How long a repeated request continues an unfinished rotation instead of starting a new one.
 const RETRY_WINDOW: Duration = Duration::from_millis(limits::IDEMPOTENCY_WINDOW_MS);
-
-/// The start time of an unfinished rotation in a mixed-version cluster, and the keys to replace.
-pub(crate) type LegacyRotation = (Instant, BTreeSet<(String, u32)>);
 
 #[derive(Debug, Clone)]
 pub struct KeyRing {
@@ -130,16 +126,6 @@ impl Service {
         self.inner.shared.key_index.lock().status(&present.unwrap_or_default())
     }
 
-    /// Like [`Self::rotate_keys_once`], without an idempotency key.
-    pub async fn rotate_keys(
-        &self,
-        context: &Context,
-        rotation: Rotation,
-        namespace: Option<String>,
-    ) -> Result<usize> {
-        self.rotate_keys_once(context, rotation, namespace, None).await
-    }
-
     /// Rotates keys and returns their number. Afterward, new secrets use new data keys, and existing
     /// secrets are re-encrypted in the background. A master key rotation is complete on return,
     /// because the operator's next step is to remove the old key.
@@ -214,9 +200,6 @@ impl Service {
             self.update_keys(context.deadline, vec![Operation::AddDataKey(next)]).await?;
             count += 1;
         }
-        if !meta.supports(Feature::KeyRotation) {
-            return self.replace_all_keys(context, master).await.map(|()| count);
-        }
         let last = meta.key_rotation;
         let master_id = master.id().to_bytes().to_vec();
         let now_ms = query::meta(&self.replica().view())?.last_time_ms;
@@ -247,27 +230,6 @@ impl Service {
             }
         }
         Ok(self.inner.shared.key_index.lock().has_due_owners())
-    }
-
-    /// Replaces all data keys within the request, because older members can't mark keys as due. A
-    /// retry on this node skips the keys that have been replaced.
-    async fn replace_all_keys(&self, context: &Context, master: Arc<MasterKey>) -> Result<()> {
-        let additions = self.read_key_ring(move |service, view| {
-            let keys = key_ring::data_keys(view)?;
-            let latest = newest(&keys).filter(|key| key.owner != DIGEST_OWNER);
-            let latest: BTreeSet<_> = latest.map(|key| (key.owner.clone(), key.version)).collect();
-            let mut rotation = service.inner.legacy_rotation.lock();
-            rotation.take_if(|(started_at, _)| started_at.elapsed() > RETRY_WINDOW);
-            let (_, due) = rotation.get_or_insert_with(|| (Instant::now(), latest.clone()));
-            due.intersection(&latest)
-                .map(|(owner, version)| {
-                    next_key(&master, owner, *version).map(Operation::AddDataKey)
-                })
-                .collect()
-        });
-        self.update_keys(context.deadline, additions.await?).await?;
-        *self.inner.legacy_rotation.lock() = None;
-        Ok(())
     }
 
     async fn submit_once(
@@ -374,11 +336,6 @@ impl Service {
         }
         Ok(outdated)
     }
-}
-
-/// Returns each owner's latest key. `data_keys` must be sorted by owner and version.
-fn newest(data_keys: &[StoredKey]) -> impl Iterator<Item = &StoredKey> {
-    data_keys.chunk_by(|a, b| a.owner == b.owner).filter_map(<[_]>::last)
 }
 
 /// Returns whether the key at `index` is its owner's latest key. `data_keys` must be sorted.

@@ -3,11 +3,8 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 
-use futures::FutureExt as _;
 use llm_config_domain::effects::inherits_secret;
-use llm_config_domain::{
-    Address, Environment, Feature, JsonValue, Operation, Set, TxnOp, Value, query,
-};
+use llm_config_domain::{Address, JsonValue, Operation, Set, TxnOp, Value, query};
 
 use super::values::{is_mask, next_version, seal_version};
 use crate::cache::Slot;
@@ -48,29 +45,6 @@ impl Service {
 
     /// Returns whether each set in the operation writes a secret, based on this node's local state.
     pub(crate) fn secrets_in(&self, operation: &Operation, choices: &Choices) -> Result<Vec<bool>> {
-        Ok(self.classify(operation, choices)?.0)
-    }
-
-    /// Like [`Self::secrets_in`], for a node that may be behind. Until the upgrade is finalized, the
-    /// state machine accepts a plaintext override of a secret that this node hasn't applied yet.
-    pub(crate) async fn secrets_to_write(
-        &self,
-        context: &Context,
-        operation: &Operation,
-        choices: &Choices,
-    ) -> Result<Vec<bool>> {
-        let (secret, may_inherit) = self.classify(operation, choices)?;
-        if !may_inherit || self.supports(Feature::Effects)? {
-            return Ok(secret);
-        }
-        // Boxing keeps the future of every other write small.
-        self.catch_up(context.deadline).boxed().await?;
-        self.secrets_in(operation, choices)
-    }
-
-    /// Returns whether each set writes a secret, and whether that depends on an inherited value.
-    fn classify(&self, operation: &Operation, choices: &Choices) -> Result<(Vec<bool>, bool)> {
-        let mut may_inherit = false;
         let branches = match operation {
             Operation::Txn(txn) => [&txn.success, &txn.failure]
                 .map(|ops| ops.iter().filter_map(TxnOp::write).collect()),
@@ -96,7 +70,6 @@ impl Service {
                     },
                 };
                 let is_new_string = own.is_none() && value.json().is_some_and(JsonValue::is_string);
-                may_inherit |= is_new_string && address.environment != Environment::Base;
                 let is_secret = own == Some(true)
                     || is_new_string && inherits_secret(&*view, address, &pending)?;
                 secret.push(is_secret);
@@ -106,7 +79,7 @@ impl Service {
                 }
             }
         }
-        Ok((secret, may_inherit))
+        Ok(secret)
     }
 
     /// Returns whether the cached entry is a secret. Returns `None` if the entry is absent or not

@@ -34,7 +34,7 @@ enum Wanted {
 }
 
 impl SecretSelection {
-    /// Reads the selection from headers, because older nodes reject unknown parameters.
+    /// Reads the selection from the request headers.
     pub fn from_headers(headers: &HeaderMap) -> Result<Self> {
         let wanted = match headers.get(SECRETS_HEADER).map(|value| value.as_bytes()) {
             None => None,

@@ -14,9 +14,6 @@ use super::{KeyError, MasterKey};
 use crate::Service;
 use crate::error::{Result, ServiceError};
 
-/// The first command format whose nodes report their master keys.
-const REPORTING_FORMAT: u32 = 4;
-
 /// The master keys that a member has confirmed.
 struct MemberKeys {
     id: u64,
@@ -64,15 +61,7 @@ impl Service {
         let replica = self.replica();
         let mut reported = vec![(replica.node_id(), Some(own.to_vec()))];
         for (id, reply) in replica.ping_others().await {
-            // An older release can't confirm any key, and must not block secrets during an upgrade.
-            let names = reply.map(|reply| {
-                if reply.command_format < REPORTING_FORMAT {
-                    own.to_vec()
-                } else {
-                    reply.master_keys
-                }
-            });
-            reported.push((id, names));
+            reported.push((id, reply.map(|reply| reply.master_keys)));
         }
         let members = replica.status().members;
         let is_voter = |id| members.iter().any(|it| it.id == id && it.role != Role::Learner);

@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use llm_config_domain::{Change, Environment, Feature, Layers, ValueOrigin};
+use llm_config_domain::{Change, Environment, Layers, ValueOrigin};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, Sleep, sleep};
@@ -78,8 +78,6 @@ impl Default for WatchLimits {
 pub struct WatchBatch {
     pub revision: u64,
     pub changes: Vec<Change>,
-    /// Whether the cluster records which changes are rollbacks or reverts.
-    pub has_origins: bool,
     /// Whether this bookmark requests a status report from the client, or announces an erasure.
     pub report: bool,
     /// Whether this bookmark announces a change to the cluster's membership.
@@ -88,7 +86,7 @@ pub struct WatchBatch {
 
 impl WatchBatch {
     pub fn new(revision: u64, changes: Vec<Change>) -> Self {
-        Self { revision, changes, has_origins: false, report: false, members_changed: false }
+        Self { revision, changes, report: false, members_changed: false }
     }
 
     /// Returns whether a client that can't use the value of one of these changes is allowed to serve
@@ -96,7 +94,7 @@ impl WatchBatch {
     pub fn allows_fallback(&self, change: &Change) -> bool {
         let entry = &change.entry;
         let is_plain_value = !entry.deleted() && !entry.is_secret();
-        is_plain_value && self.has_origins && entry.origin != ValueOrigin::Undo
+        is_plain_value && entry.origin != ValueOrigin::Undo
     }
 }
 
@@ -299,7 +297,6 @@ impl WatchHub {
             report_request: self.report_request.subscribe(),
             members_changed_at: self.members_changed_at.subscribe(),
             erasures: self.erasures.subscribe(),
-            has_origins: false,
             next,
             unreported: Some(next.saturating_sub(1)),
             pending: VecDeque::new(),
@@ -338,8 +335,6 @@ pub struct Watcher {
     report_request: watch::Receiver<Option<(u64, Instant)>>,
     members_changed_at: watch::Receiver<Option<Instant>>,
     erasures: watch::Receiver<()>,
-    /// See [`WatchBatch::has_origins`].
-    has_origins: bool,
     /// The next revision to deliver. All earlier revisions have been delivered or filtered out.
     next: u64,
     /// The first delivered revision for which no report has been requested.
@@ -401,11 +396,7 @@ impl Watcher {
                 if !changes.is_empty() {
                     self.hub.metrics.watch_events(changes.len());
                     self.unreported.get_or_insert(batch.revision);
-                    // A format is never deactivated, so this rarely needs the policy's lock.
-                    self.has_origins =
-                        self.has_origins || self.scope.supports(Feature::ValueOrigins);
-                    let selected = WatchBatch::new(batch.revision, changes);
-                    return Ok(WatchBatch { has_origins: self.has_origins, ..selected });
+                    return Ok(WatchBatch::new(batch.revision, changes));
                 }
                 if self.pending.is_empty() {
                     // Yield so that a watcher whose filter matches nothing doesn't monopolize the

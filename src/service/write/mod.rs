@@ -3,15 +3,13 @@
 
 mod capacity;
 pub(crate) mod requests;
-mod unfinalized;
 mod validate;
 mod validate_rollout;
 
 use std::sync::Arc;
 
-use futures::FutureExt as _;
 use llm_config_domain::{
-    AuditKind, CheckedCommand, Command, Entry, Feature, Operation, Outcome, Rejection, RequestId,
+    AuditKind, CheckedCommand, Command, Entry, Operation, Outcome, Rejection, RequestId,
     Transition, Txn, TxnOp, TxnResult, UNREACHABLE_VERSION,
 };
 use sha2::{Digest as _, Sha256};
@@ -46,9 +44,6 @@ impl Service {
             let violation = check.reject_or_defer(command.request.is_some())?;
             if check.must_fail {
                 force_failure(&mut command.operation);
-            }
-            if command.basis().is_some() && !self.supports(Feature::Effects)? {
-                self.check_basis(context, &mut command).boxed().await?;
             }
             let _room = match violation {
                 None => Some(self.reserve_room(context, &command.operation).await?),

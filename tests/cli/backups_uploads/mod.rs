@@ -228,11 +228,9 @@ fn only_an_upload_clears_a_failed_upload() {
 }
 
 #[test]
-fn status_distinguishes_a_missing_response_from_an_older_node() {
+fn status_reports_a_missing_response() {
     let (cli, _) = proxy::start("/GetOffSiteBackups", |_, _| Fault::Hang);
     cli.ok("status").prints("off-site backups: unknown");
-    let (cli, _) = proxy::start("/GetOffSiteBackups", |_, _| Fault::Unimplemented);
-    cli.ok("status").omits("off-site backups");
 }
 
 #[test]

@@ -110,7 +110,10 @@ pub fn send(fixture: &Fixture<'_>, endpoint: &str, input: &str, role: &str, bypa
     is_ok
 }
 
-async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Result<(), Error> {
+/// `input` is a key or an ID, optionally followed by a space and the name of a request option.
+async fn rpc(client: &Client, name: &str, namespace: &str, input: String) -> Result<(), Error> {
+    let (key, option) = input.split_once(' ').unwrap_or((&input, ""));
+    let key = key.to_owned();
     macro_rules! request {
         ($($type:ident)::+ $(, $field:ident: $value:expr)*) => {
             v1::$($type)::+ {
@@ -124,8 +127,11 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
     let update = request!(UpdateRolloutRequest, key: &key);
     let op = Some(v1::txn_op::Op::Delete(request!(txn_op::Delete, key: &key)));
     let txn = v1::TxnRequest { success: vec![v1::TxnOp { op }], ..Default::default() };
-    let write = v1::plan_request::Write { operations: txn.success.clone(), ..Default::default() };
-    let plan = v1::PlanRequest { intent: Some(v1::plan_request::Intent::Write(write)), read: None };
+    let import = (option == "import").then(v1::ImportRules::default);
+    let operations = txn.success.clone();
+    let write = v1::plan_request::Write { operations, import, ..Default::default() };
+    let intent = Some(v1::plan_request::Intent::Write(write));
+    let plan = v1::PlanRequest { intent, ..Default::default() };
     match name.split_once('/').unwrap().1 {
         "Set" => client.set(request!(SetRequest, key: key, value: "9")).await.map(drop),
         "Delete" => client.delete(request!(DeleteRequest, key: key)).await.map(drop),
@@ -139,17 +145,6 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
             .apply_plan(v1::ApplyPlanRequest { plan: Some(plan), ..Default::default() })
             .await
             .map(drop),
-        "GetPlanWithOptions" => {
-            let mut request = v1::GetPlanWithOptionsRequest::default();
-            request.request = Some(plan);
-            client.get_plan_with_options(request).await.map(drop)
-        }
-        "ApplyPlanWithOptions" => {
-            let mut request = v1::ApplyPlanWithOptionsRequest::default();
-            request.request.get_or_insert_default().plan = Some(plan);
-            request.options.get_or_insert_default().import.get_or_insert_default();
-            client.apply_plan_with_options(request).await.map(drop)
-        }
         "Propose" => client.propose(proposal(txn, "why".into())?).await.map(drop),
         "Decide" => {
             client.decide(request!(DecideRequest, id: key, decision: "approve")).await.map(drop)
@@ -159,28 +154,17 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
             .await
             .map(drop),
         "DeletePolicy" => client.delete_policy(request!(DeletePolicyRequest)).await.map(drop),
-        "StartRollout" => client
-            .start_rollout(request!(StartRolloutRequest, key: key, value: "9"))
-            .await
-            .map(drop),
-        "StartRolloutWithDetails" => {
-            let rollout = Some(request!(StartRolloutRequest, key: key, value: "9"));
-            let request = v1::StartRolloutWithDetailsRequest { rollout, ..Default::default() };
-            client.start_rollout_with_details(request).await.map(drop)
+        "StartRollout" => {
+            let guarded = option == "guarded";
+            let request = request!(StartRolloutRequest, key: key, value: "9", guarded: guarded);
+            client.start_rollout(request).await.map(drop)
         }
-        "StartRolloutWithOptions" => {
-            let rollout = Some(request!(StartRolloutRequest, key: key, value: "9"));
-            let mut request = v1::StartRolloutWithOptionsRequest::default();
-            request.request =
-                Some(v1::StartRolloutWithDetailsRequest { rollout, ..Default::default() });
-            request.guarded = true;
-            client.start_rollout_with_options(request).await.map(drop)
-        }
-        "ResumeRolloutWithOptions" => {
-            let mut request = v1::ResumeRolloutWithOptionsRequest::default();
-            request.request = Some(update);
-            request.ignored_tokens = vec!["notebook".into()];
-            client.resume_rollout_with_options(request).await.map(drop)
+        "ResumeRollout" if option == "ignored_tokens" => {
+            let ignored_tokens = vec!["notebook".into()];
+            client
+                .resume_rollout(v1::UpdateRolloutRequest { ignored_tokens, ..update })
+                .await
+                .map(drop)
         }
         "AdvanceRollout" => client.advance_rollout(update).await.map(drop),
         "PauseRollout" => client.pause_rollout(update).await.map(drop),

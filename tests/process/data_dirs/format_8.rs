@@ -7,7 +7,7 @@ use llm_config_domain::identity::{
     Binding, BindingKind, IdentityOperation, Profile, UserId, creators,
 };
 use llm_config_domain::{
-    AuditEvent, AuditKind, Authorization, Basis, Command, Credential, IntendedMembership, Meta,
+    AuditEvent, AuditKind, Authorization, Basis, Command, Credential, IntendedMembership,
     Operation, Origin, Scope, Token, UpdateMembership, ValueOrigin, query,
 };
 
@@ -54,7 +54,7 @@ fn event(kind: AuditKind) -> AuditEvent {
     }
 }
 
-pub fn commands(meta: &Meta) -> Vec<Command> {
+pub fn commands() -> Vec<Command> {
     let command = |operation, origin| Command::new("test", operation).from_origin(origin);
     let standby = UpdateMembership { mark_standby: Some(STANDBY), ..UpdateMembership::default() };
     let operations = [
@@ -78,7 +78,7 @@ pub fn commands(meta: &Meta) -> Vec<Command> {
     commands.push(command(Operation::CreateToken(job), Origin { authority, ..Origin::default() }));
 
     for (key, origin) in ORIGINS {
-        let basis = Some(Box::new(Basis::default().with_origin(origin, meta)));
+        let basis = Some(Box::new(Basis::default().with_origin(origin)));
         commands.push(command(set(key, "1"), Origin { basis, ..Origin::default() }));
     }
     commands

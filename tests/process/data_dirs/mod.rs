@@ -304,8 +304,7 @@ async fn write_directory(data_dir: &Path) {
         resealed: None,
     };
     propose(Operation::Rollback(rollback)).await;
-    let meta = query::meta(&replica.view()).unwrap();
-    for command in [format_8::commands(&meta), format_9::commands()].concat() {
+    for command in [format_8::commands(), format_9::commands()].concat() {
         submit(command).await;
     }
     propose(format_9::discard(query::revision(&replica.view()).unwrap())).await;

@@ -8,7 +8,7 @@ use llm_config_client::{Client, v1};
 use super::listing::to_table;
 use super::{open_location, transfer};
 use crate::args::CreateBackup;
-use crate::error::{Usage, is_unimplemented};
+use crate::error::Usage;
 use crate::output;
 use crate::session::Session;
 use crate::session::signals::Signals;
@@ -29,7 +29,7 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
     // Contact the cluster first, so that it can alert on a job that never reaches its bucket.
     let state = match consistency {
         v1::Consistency::Cached => None,
-        _ => read_state(client, is_off_site && args.if_changed).await?,
+        _ => Some(read_state(client, is_off_site && args.if_changed).await?),
     };
     let kind = if args.keep_days.is_some() { Kind::Frequent } else { Kind::Regular };
     let run = Run::start(location, kind).await?;
@@ -104,13 +104,9 @@ async fn verified_copy<'r>(
     }
 }
 
-/// Returns `None` if the node's release doesn't track backups.
-async fn read_state(client: &Client, is_frequent: bool) -> anyhow::Result<Option<v1::BackupState>> {
+async fn read_state(client: &Client, is_frequent: bool) -> anyhow::Result<v1::BackupState> {
     let result = client.get_backup_state(v1::GetBackupStateRequest { is_frequent }).await;
-    match result.map_err(transfer::suggest_cached) {
-        Err(error) if is_unimplemented(&error) => Ok(None),
-        result => result.map(Some),
-    }
+    result.map_err(transfer::suggest_cached)
 }
 
 fn retention(args: &CreateBackup) -> Option<Retention> {
@@ -119,9 +115,7 @@ fn retention(args: &CreateBackup) -> Option<Retention> {
 }
 
 async fn confirm(client: &Client, request: v1::ConfirmBackupRequest) {
-    if let Err(error) = client.confirm_backup(request).await.map_err(anyhow::Error::from)
-        && !is_unimplemented(&error)
-    {
+    if let Err(error) = client.confirm_backup(request).await {
         say!("warning: the backup is complete, but the cluster did not record it: {error}");
     }
 }

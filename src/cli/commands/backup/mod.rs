@@ -127,8 +127,7 @@ async fn keep(session: &Session) -> anyhow::Result<()> {
 }
 
 async fn upload(session: &Session, allow_other_clusters: bool) -> anyhow::Result<()> {
-    let mut request = v1::UploadBackupRequest::default();
-    request.allow_other_clusters = allow_other_clusters;
+    let mut request = v1::UploadBackupRequest { allow_other_clusters, ..Default::default() };
     // Each request waits for the same upload, until the request's deadline.
     loop {
         let response = session.client.upload_backup(request).await?;

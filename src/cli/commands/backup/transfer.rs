@@ -20,7 +20,9 @@ pub(super) const PIPE: &str = "-";
 /// Returns a new backup of the cluster. The request is sent when the stream is first polled.
 pub(super) fn from_cluster(client: &Client, consistency: v1::Consistency) -> Source<'_> {
     let start = async move {
-        let backup = match client.compressed_backup(consistency).await {
+        let request =
+            v1::CreateBackupRequest { consistency: consistency.into(), will_confirm: true };
+        let backup = match client.backup(request).await {
             result if consistency == v1::Consistency::Cached => result?,
             result => result.map_err(suggest_cached)?,
         };

@@ -12,7 +12,7 @@ use llm_config_client::{Client, Environment, proposal, v1};
 use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, Inherited, ListScope, Wait};
 use crate::commands::clients::{self, Written};
 use crate::commands::plans::{self, report};
-use crate::error::{Usage, WaitFailed, is_unimplemented, rejection};
+use crate::error::{Usage, WaitFailed, rejection};
 use crate::output::proposal::{missing_approvals, print_pending, state};
 use crate::output::view::views;
 use crate::output::{self, cell, name, one_line, table};
@@ -46,7 +46,7 @@ pub(crate) async fn propose(
         proposal(txn.clone(), why).map_err(|error| Usage(format!("--propose: {error}")))?;
     let is_secret = |op: &v1::TxnOp| matches!(&op.op, Some(Op::Set(set)) if set.secret());
     if txn.success.iter().any(is_secret) {
-        let write = Write { operations: txn.success, compare: txn.compare, import_scope: None };
+        let write = Write { operations: txn.success, compare: txn.compare, ..Default::default() };
         let request = v1::ApplyPlanRequest {
             propose: Some(request.comment),
             idempotency_key: txn.idempotency_key,
@@ -95,38 +95,6 @@ pub(crate) async fn pending(
     environment: &str,
     inherited: Inherited,
 ) -> anyhow::Result<Vec<Change>> {
-    let mut changes = match pending_in(client, root, environment, inherited).await {
-        Err(error) if inherited == Inherited::Included && is_unimplemented(&error) => {
-            pending_on_older_node(client, root, environment).await?
-        }
-        result => result?,
-    };
-    changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
-    Ok(changes)
-}
-
-/// Lists each inherited environment separately, because releases up to 0.4 can't include them.
-async fn pending_on_older_node(
-    client: &Client,
-    root: &str,
-    environment: &str,
-) -> anyhow::Result<Vec<Change>> {
-    let mut changes = pending_in(client, root, environment, Inherited::Excluded).await?;
-    for source in Environment::fallback_of(environment).into_iter().skip(1) {
-        match pending_in(client, root, source, Inherited::Excluded).await {
-            Err(error) if rejection(&error).is_some_and(|r| r.code == "PERMISSION_DENIED") => {}
-            result => changes.extend(result?),
-        }
-    }
-    Ok(changes)
-}
-
-async fn pending_in(
-    client: &Client,
-    root: &str,
-    environment: &str,
-    inherited: Inherited,
-) -> anyhow::Result<Vec<Change>> {
     let read = Some(Consistency::Linearizable.options());
     let pending = async |namespace: &str| {
         pagination::all(async |cursor| {
@@ -142,46 +110,18 @@ async fn pending_in(
         .await
     };
     // Request the root separately, so that an invalid name or a missing permission is an error.
-    let (mut changes, prefix) = match root {
+    let (mut found, descendants) = match root {
         "" => (Vec::new(), String::new()),
-        root => (pending(root).await?, format!("{root}/")),
+        root => (pending(root).await?, format!("{root}/*")),
     };
-    let descendants = if root.is_empty() { String::new() } else { format!("{prefix}*") };
-    match pending(&descendants).await {
-        Err(error) if requires_namespace(&error) => {
-            ensure!(
-                !root.is_empty(),
-                "a node runs a release that cannot list all namespaces; specify NS, or finish upgrading the cluster"
-            );
-            let children = pagination::all(async |cursor| {
-                let prefix = prefix.clone();
-                let request = v1::ListNamespacesRequest { prefix, limit: PAGE_LIMIT, cursor, read };
-                let page = client.list_namespaces(request).await?;
-                Ok((page.items, page.next_cursor))
-            })
-            .await?;
-            let children =
-                children.iter().filter_map(|item| item.namespace.strip_suffix("/.changes"));
-            for namespace in children.filter(|namespace| *namespace != root) {
-                changes.extend(pending(namespace).await?);
-            }
-        }
-        found => changes.extend(found?),
-    }
-    Ok(views(changes))
-}
-
-/// Returns true if an older node rejected a request for the proposals of several namespaces.
-fn requires_namespace(error: &anyhow::Error) -> bool {
-    rejection(error).is_some_and(|rejection| {
-        rejection.code == "INVALID_ARGUMENT"
-            && rejection.violations.iter().any(|violation| violation.path == "namespace")
-    })
+    found.extend(pending(&descendants).await?);
+    let mut changes: Vec<Change> = views(found);
+    changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
+    Ok(changes)
 }
 
 async fn mention_omitted(client: &Client, root: &str, environment: &str) {
-    // Skip the fallback for older nodes, whose denied reads would be audited.
-    let all = Box::pin(pending_in(client, root, environment, Inherited::Included));
+    let all = Box::pin(pending(client, root, environment, Inherited::Included));
     let Ok(Ok(all)) = tokio::time::timeout(NOTE_TIMEOUT, all).await else { return };
     let own = Environment::fallback_of(environment)[0];
     let count = all.iter().filter(|change| change.environment != own).count();
@@ -313,7 +253,7 @@ pub(crate) async fn find(
 async fn find_target(session: &Session, target: ChangeTarget) -> anyhow::Result<Change> {
     let (namespace, id) = target.into_parts();
     if let Some(namespace) = namespace {
-        // Without --env, the ID determines the environment. Older nodes reject this lookup.
+        // Without --env, the ID determines the environment.
         if session.global.env.is_none() {
             match find(&session.client, "*", "", &id).await {
                 Ok(change) if change.namespace == namespace => return Ok(change),
@@ -323,12 +263,7 @@ async fn find_target(session: &Session, target: ChangeTarget) -> anyhow::Result<
         }
         return find(&session.client, &namespace, &session.global.environment(), &id).await;
     }
-    let change = find(&session.client, "*", "", &id).await;
-    ensure!(
-        !change.as_ref().is_err_and(requires_namespace),
-        "a node runs a release that cannot find a proposal by its ID alone; specify NS and --env"
-    );
-    let change = change?;
+    let change = find(&session.client, "*", "", &id).await?;
     if let Some(expected) = &session.global.env {
         let (actual, sources) = (change.environment.as_str(), Environment::fallback_of(expected));
         ensure!(sources.contains(&actual), "proposal {id} is for {actual}, not {}", sources[0]);

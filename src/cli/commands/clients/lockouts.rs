@@ -79,7 +79,7 @@ impl LockoutCheck {
             return Ok(());
         }
         let advice = match list.locked_out_window_ms {
-            None => "specify a namespace, and make sure that all nodes run 0.5 or later",
+            None => "specify a namespace",
             Some(_) => "a node is down or has just restarted, so pass --wait=2m or longer",
         };
         Err(format!("cannot rule out locked-out clients; {advice}"))

@@ -1,8 +1,7 @@
 //! Lists and summarizes client reports.
 
-use anyhow::anyhow;
 use llm_config_api_types::{ClientList, ClientView};
-use llm_config_client::{Client, Error, v1};
+use llm_config_client::{Client, v1};
 
 use super::selection::Filter;
 use crate::output::{self, name, one_line};
@@ -11,15 +10,7 @@ pub(super) async fn list(
     client: &Client,
     request: &v1::ListClientsRequest,
 ) -> anyhow::Result<ClientList> {
-    let is_unsupported = |error: &Error| {
-        error.rejection().is_some_and(|rejection| rejection.code == "UNIMPLEMENTED")
-    };
-    match client.list_clients(request.clone()).await {
-        Err(error) if is_unsupported(&error) => {
-            Err(anyhow!("this server version does not support listing clients; upgrade all nodes"))
-        }
-        list => Ok(list?.into()),
-    }
+    Ok(client.list_clients(request.clone()).await?.into())
 }
 
 pub(super) fn rejections<'c>(problems: impl Iterator<Item = (&'c ClientView, &'c str)>) -> String {
@@ -51,7 +42,7 @@ pub(super) fn summary(
             "no clients are running".to_owned()
         }
         (counts, "") if counts.is_empty() => {
-            "no clients found; only recent versions of the SDKs and `export --follow` report their status".to_owned()
+            "no clients found; only the SDKs and `export --follow` report their status".to_owned()
         }
         (counts, state) if counts.is_empty() => format!("no clients in state {state}"),
         (counts, _) => format!("clients: {counts}"),

@@ -78,13 +78,6 @@ pub(crate) async fn wait_for_parts(
             }
             Err(error) => say!("note: cannot check whether an override hides this write: {error}"),
         }
-        let has_rejection =
-            last.items.iter().any(|client| condition.rejection(&last, client).is_some());
-        if has_rejection && written.is_abort(&session.client).await {
-            say!(
-                "from 0.4 on, SDKs stop serving an aborted candidate even while they reject another value"
-            );
-        }
         condition.verdict(&last, &request)
     };
     let with_revision =
@@ -255,7 +248,7 @@ impl WaitCondition {
                 None => applied += 1,
             }
         }
-        // An older node only passes on the problem's text, which starts with the rejected key.
+        // A custom client may report only the problem's text, which starts with the rejected key.
         let may_be_rollout = !matches!(self.write, Write::WithoutRollout);
         if rejecting.iter().any(|(client, problem)| {
             !client.rejected_rollouts.is_empty() || may_be_rollout && target_key(problem).is_some()

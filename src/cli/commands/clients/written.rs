@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use llm_config_client::{Client, v1};
-use llm_config_values::rollout::{is_rollout, target_key};
+use llm_config_values::rollout::is_rollout;
 
 use crate::commands::export;
 use crate::output::{self, name};
@@ -45,23 +45,6 @@ impl Written {
             None => *has_value,
         });
         output::list(replaced.map(|(key, _)| name(key)))
-    }
-
-    /// Returns whether the write only deleted a rollout. Returns false if its history can't be read.
-    pub(super) async fn is_abort(&self, client: &Client) -> bool {
-        let [(key, false)] = &self.keys[..] else { return false };
-        if target_key(key).is_none() {
-            return false;
-        }
-        let request = v1::HistoryRequest {
-            namespace: self.namespace.clone(),
-            key: key.clone(),
-            environment: self.environment.clone(),
-            limit: 2,
-            ..Default::default()
-        };
-        let history = client.history(request).await;
-        history.is_ok_and(|page| page.items.iter().any(|entry| is_rollout(key, &entry.value)))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use llm_config_client::v1::plan_request::{Intent, Write};
 use llm_config_client::{Client, v1};
 use llm_config_formats::warnings::AmbiguousValues;
 use llm_config_values::import::{is_blank, is_reference_json};
@@ -12,7 +13,7 @@ use super::plan::{Plan, parts};
 use crate::args::Import;
 use crate::commands::export::Snapshot;
 use crate::commands::plans::{self, secrets};
-use crate::error::{is_too_large, is_unimplemented};
+use crate::error::is_too_large;
 use crate::formats::document::Entries;
 use crate::session::Session;
 
@@ -55,23 +56,17 @@ pub(super) async fn skip_unchanged(
 ) -> anyhow::Result<Vec<v1::Plan>> {
     let secret_keys: HashSet<_> = plan.secrets().collect();
     let steps = plan.steps.iter().filter(|step| secret_keys.contains(step.key.as_str()));
-    let mut options = v1::PlanOptions::default();
     // The empty secrets that remain were allowed.
-    options.import.get_or_insert_default().allow_empty = true;
+    let import = Some(v1::ImportRules { allow_empty: true, ..Default::default() });
 
     let mut unchanged = HashSet::new();
     let mut compared = Vec::new();
     for part in parts(steps.cloned().collect()) {
-        let intent = plans::write(part.iter().map(|step| step.op.clone()).collect());
-        let result = match plans::get_with(client, intent, &options).await {
+        let operations = part.iter().map(|step| step.op.clone()).collect();
+        let intent = Intent::Write(Write { operations, import, ..Default::default() });
+        let result = match plans::get(client, intent).await {
             // Without a comparison, the secrets are written again.
-            Err(error)
-                if is_unimplemented(&error)
-                    || is_too_large(&error)
-                    || secrets::is_left_to_write(&error) =>
-            {
-                continue;
-            }
+            Err(error) if is_too_large(&error) || secrets::is_left_to_write(&error) => continue,
             result => result?,
         };
         let written: HashSet<_> =

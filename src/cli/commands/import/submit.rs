@@ -5,7 +5,6 @@ use llm_config_client::v1::plan_request::{ImportScope, Intent, Write};
 
 use super::plan::{Step, parts};
 use crate::commands::{changes, plans};
-use crate::error::is_unimplemented;
 use crate::output::plan::Preview;
 use crate::session::{Session, dry_run};
 
@@ -49,15 +48,10 @@ pub(super) async fn propose(
 ) -> anyhow::Result<()> {
     let success: Vec<_> = steps.into_iter().map(Step::expecting).collect();
     if scope.is_some() {
-        let write = Write { operations: success.clone(), compare: Vec::new(), import_scope: scope };
+        let write = Write { operations: success, import_scope: scope, ..Default::default() };
         let request = plans::apply_request(Intent::Write(write));
         let request = v1::ApplyPlanRequest { propose: Some(why.to_owned()), ..request };
-        match plans::propose_write(session, request).await {
-            Err(error) if is_unimplemented(&error) => {
-                say!("warning: this server version doesn't withdraw earlier proposed imports");
-            }
-            result => return result,
-        }
+        return plans::propose_write(session, request).await;
     }
     if success.is_empty() {
         return plans::print_proposed(session, v1::ApplyPlanResponse::default());

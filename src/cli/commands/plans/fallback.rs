@@ -1,4 +1,5 @@
-//! Substitutes for plans on servers up to version 0.3. These plans have writes, but no effects.
+//! Substitutes for plans that are too large, or that omit unreadable entries. These plans have writes,
+//! but no effects.
 
 use std::collections::HashMap;
 

@@ -12,7 +12,7 @@ use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, v1};
 
 use crate::args::{Apply, Consistency};
-use crate::error::{at_path, is_too_large, is_unimplemented};
+use crate::error::{at_path, is_too_large};
 use crate::output::plan::Preview;
 use crate::output::proposal::print_pending;
 use crate::output::{self, Paint};
@@ -22,7 +22,8 @@ use crate::session::{Session, dry_run};
 const CHANGES_SHOWN: usize = 20;
 
 fn request(intent: Intent) -> v1::PlanRequest {
-    v1::PlanRequest { intent: Some(intent), read: Some(Consistency::Linearizable.options()) }
+    let read = Some(Consistency::Linearizable.options());
+    v1::PlanRequest { intent: Some(intent), read, ..Default::default() }
 }
 
 pub(crate) fn apply_request(intent: Intent) -> v1::ApplyPlanRequest {
@@ -43,53 +44,22 @@ pub(crate) async fn get(client: &Client, intent: Intent) -> anyhow::Result<v1::P
     Ok(client.get_plan(request(intent)).await?)
 }
 
-/// Without any options, this also works with servers that don't have them.
-pub(crate) async fn get_with(
-    client: &Client,
-    intent: Intent,
-    options: &v1::PlanOptions,
-) -> anyhow::Result<v1::Plan> {
-    if *options == v1::PlanOptions::default() {
-        return get(client, intent).await;
-    }
-    let mut extended = v1::GetPlanWithOptionsRequest::default();
-    extended.request = Some(request(intent));
-    extended.options = Some(options.clone());
-    Ok(client.get_plan_with_options(extended).await?)
-}
-
-pub(crate) async fn apply_with(
-    client: &Client,
-    request: v1::ApplyPlanRequest,
-    options: &v1::PlanOptions,
-) -> anyhow::Result<v1::ApplyPlanResponse> {
-    if *options == v1::PlanOptions::default() {
-        return Ok(client.apply_plan(request).await?);
-    }
-    let mut extended = v1::ApplyPlanWithOptionsRequest::default();
-    extended.request = Some(request);
-    extended.options = Some(options.clone());
-    Ok(client.apply_plan_with_options(extended).await?)
-}
-
 /// Proposes a write, and prints the proposal. Its reviewers are warned about a stale secret.
 pub(crate) async fn propose_write(
     session: &Session,
-    request: v1::ApplyPlanRequest,
+    mut request: v1::ApplyPlanRequest,
 ) -> anyhow::Result<()> {
-    let applied = match apply_with(&session.client, request.clone(), &secrets::comparing()).await {
-        Err(error) if is_unimplemented(&error) => session.client.apply_plan(request).await?,
-        result => result?,
-    };
+    request.plan.get_or_insert_default().compare_secrets = true;
+    let applied = session.client.apply_plan(request).await?;
     applied.plan.iter().for_each(report::warnings);
     report_superseded(&applied, "import");
     print_proposed(session, applied)
 }
 
-/// Returns `None` if the server is too old, or if the change is too large to plan.
+/// Returns `None` if the change is too large to plan.
 pub(crate) async fn try_get(client: &Client, intent: Intent) -> anyhow::Result<Option<v1::Plan>> {
     match get(client, intent).await {
-        Err(error) if is_unimplemented(&error) || is_too_large(&error) => Ok(None),
+        Err(error) if is_too_large(&error) => Ok(None),
         plan => plan.map(Some),
     }
 }
@@ -156,12 +126,11 @@ pub(crate) enum Conflicts {
 }
 
 /// Shows a plan, and then applies or proposes exactly that plan. `plan` must be the result of
-/// [`get_with`] for the same intent and options.
+/// [`get`] for the same intent.
 pub(crate) async fn run(
     session: &Session,
     plan: v1::Plan,
     intent: Intent,
-    options: &v1::PlanOptions,
     conflicts: Conflicts,
     args: Apply,
 ) -> anyhow::Result<()> {
@@ -193,7 +162,7 @@ pub(crate) async fn run(
         propose: args.delivery.propose.why,
         ..apply_request(intent.clone())
     };
-    let applied = apply_with(&session.client, request, options).await?;
+    let applied = session.client.apply_plan(request).await?;
     if is_proposal {
         report_superseded(&applied, "command");
         return print_proposed(session, applied);

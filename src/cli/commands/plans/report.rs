@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::fallback;
 use crate::commands::clients::Written;
-use crate::error::is_unimplemented;
+use crate::error::rejection;
 use crate::output::notices::is_risk;
 use crate::output::{cell, effects, name, one_line};
 use crate::session::hints::NOTE_TIMEOUT;
@@ -31,16 +31,14 @@ pub(crate) async fn revision_with_secrets(
     written: &Written,
     has_secrets: bool,
 ) -> v1::Plan {
-    let mut options = v1::PlanOptions::default();
-    options.compare_secrets = has_secrets;
-    let plan = changes(session, written, &options).await;
+    let plan = changes(session, written, has_secrets).await;
     warnings(&plan);
     plan
 }
 
 /// Like [`revision`], for an approval. `shown` is the result of [`before_approval`].
 pub(crate) async fn after_approval(session: &Session, written: &Written, shown: &[v1::Notice]) {
-    let mut plan = changes(session, written, &v1::PlanOptions::default()).await;
+    let mut plan = changes(session, written, false).await;
     // A conflict comes back as a warning, which can have other words.
     let subject = |notice: &v1::Notice| (notice.key.clone(), notice.topic.clone());
     let shown = BTreeSet::from_iter(shown.iter().map(subject));
@@ -49,11 +47,18 @@ pub(crate) async fn after_approval(session: &Session, written: &Written, shown: 
 }
 
 /// Fetches the plan of a write, and prints where it changed values.
-async fn changes(session: &Session, written: &Written, options: &v1::PlanOptions) -> v1::Plan {
+async fn changes(session: &Session, written: &Written, compare_secrets: bool) -> v1::Plan {
     let Written { namespace, environment, revision, keys } = written;
     let limit = NOTE_TIMEOUT + TIMEOUT_PER_KEY * u32::try_from(keys.len()).unwrap_or(u32::MAX);
-    let plan = match timeout(limit, Box::pin(fetch(&session.client, written, options))).await {
+    let fetched = Box::pin(fetch(&session.client, written, compare_secrets));
+    let plan = match timeout(limit, fetched).await {
         Ok(Ok(plan)) => plan,
+        Ok(Err(error))
+            if rejection(&error).is_some_and(|found| found.code == "UPGRADE_PENDING") =>
+        {
+            say!("warning: the write succeeded, but its effects could not be checked: {error}");
+            v1::Plan::default()
+        }
         Ok(Err(_)) | Err(_) => {
             say!("note: the write succeeded, but its effects could not be checked");
             v1::Plan::default()
@@ -69,17 +74,15 @@ async fn changes(session: &Session, written: &Written, options: &v1::PlanOptions
 async fn fetch(
     client: &Client,
     written: &Written,
-    options: &v1::PlanOptions,
+    compare_secrets: bool,
 ) -> anyhow::Result<v1::Plan> {
     if !permissions::can_read(client, &written.namespace, &written.environment).await? {
         return Ok(v1::Plan::default());
     }
     let intent = Intent::Revision(written.revision);
-    if options.compare_secrets {
-        match super::get_with(client, intent.clone(), options).await {
-            Err(error) if is_unimplemented(&error) => {}
-            result => return result,
-        }
+    if compare_secrets {
+        let request = v1::PlanRequest { compare_secrets, ..super::request(intent) };
+        return Ok(client.get_plan(request).await?);
     }
     let plan = super::try_get(client, intent).await?;
     if plan.is_none() {

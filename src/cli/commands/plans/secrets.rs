@@ -21,12 +21,6 @@ const KEYS_PER_PLAN: usize = 1_000;
 /// The keys whose new value is a secret even without the `secret` flag, and the reason for each.
 pub(crate) type Implied = BTreeMap<String, Current<'static>>;
 
-pub(super) fn comparing() -> v1::PlanOptions {
-    let mut options = v1::PlanOptions::default();
-    options.compare_secrets = true;
-    options
-}
-
 /// Finds the implied secrets among `keys`, by planning to empty them.
 pub(crate) async fn implied(
     client: &Client,
@@ -56,7 +50,7 @@ pub(crate) async fn implied(
             Err(error) if is_left_to_write(&error) => continue,
             result => result?,
         };
-        // A caller who can't read gets only the notices, and an older server sends only the writes.
+        // A caller who can't read gets only the notices, and a fallback plan has only the writes.
         let notices = plan.notices.into_iter().filter(|notice| notice.topic == "empty");
         secrets.extend(notices.map(|notice| (notice.key, Current::DeletedSecret)));
         let versions = plan.writes.into_iter().filter_map(|write| write.after);

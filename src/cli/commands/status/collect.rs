@@ -101,7 +101,7 @@ pub(crate) async fn collect_status(
     });
     let uploads = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
         let rank = rank(response.as_ref().ok()?);
-        let backups = off_site_backups(client, limit).await?;
+        let backups = off_site_backups(client, limit).await;
         Some(((backups.state != UNKNOWN, rank), backups))
     });
     let (upgrades, uploads) = futures::join!(join_all(upgrades), join_all(uploads));
@@ -121,17 +121,16 @@ pub(crate) async fn collect_status(
     Ok(view)
 }
 
-/// Returns `None` if the node's release has no uploads.
-async fn off_site_backups(client: &Client, timeout: Duration) -> Option<OffSiteBackups> {
+/// Returns the state `unknown` if the request fails.
+async fn off_site_backups(client: &Client, timeout: Duration) -> OffSiteBackups {
     let request = client.get_off_site_backups(v1::GetOffSiteBackupsRequest::default());
     let reason = match tokio::time::timeout(timeout, request).await {
-        Ok(Ok(backups)) => return Some(backups.into()),
-        Ok(Err(Error::Rejected(rejection))) if rejection.code == "UNIMPLEMENTED" => return None,
+        Ok(Ok(backups)) => return backups.into(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no response within {timeout:?}"),
     };
     let summary = format!("{UNKNOWN} ({reason})");
-    Some(v1::OffSiteBackups { state: UNKNOWN.into(), summary, ..Default::default() }.into())
+    v1::OffSiteBackups { state: UNKNOWN.into(), summary, ..Default::default() }.into()
 }
 
 /// Returns why a node without data is waiting. Its `/health` response is an API error.

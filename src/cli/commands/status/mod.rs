@@ -25,7 +25,7 @@ pub(crate) struct StatusView {
     pub(crate) nodes: Vec<NodeRow>,
     pub(crate) endpoints: Vec<EndpointView>,
     members: Vec<MemberView>,
-    /// Null if every endpoint runs a release without finalization.
+    /// Null if no endpoint responded.
     upgrade: Option<UpgradeView>,
     /// Omitted if no node has `--off-site-location`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,7 +41,6 @@ pub(crate) struct ClusterView {
     pub(crate) revision: u64,
     pub(crate) committed_index: u64,
     pub(crate) voters: usize,
-    // The 0.3.0 chart's `helm test` expects this field directly after `voters`.
     pub(crate) voters_reachable: usize,
     pub(crate) quorum: usize,
     pub(crate) has_quorum: bool,

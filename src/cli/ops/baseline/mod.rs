@@ -178,8 +178,6 @@ pub(crate) struct Compared {
     pub(crate) threshold: f64,
     /// Whether the value breaches the threshold, or null if there is no data.
     pub(crate) beyond: Option<bool>,
-    /// An alias for `beyond`, kept for compatibility with releases up to 0.2.
-    passed: Option<bool>,
 }
 
 /// Compares the averages over a window with the baselines.
@@ -197,7 +195,7 @@ pub(crate) async fn compare_with_baseline(
         baselines.into_iter().zip(values).map(|((measure, baseline, threshold), value)| {
             let now = value.map(rounded);
             let beyond = now.map(|now| measure.is_beyond(now, threshold));
-            Compared { key: measure.key, baseline, now, threshold, beyond, passed: beyond }
+            Compared { key: measure.key, baseline, now, threshold, beyond }
         });
     Ok(comparisons.collect())
 }

@@ -49,7 +49,6 @@ struct SavedVersion {
     shared: u64,
     #[prost(uint64, tag = "3")]
     revision: u64,
-    /// Older releases ignore this field.
     #[prost(string, repeated, tag = "4")]
     aborted: Vec<String>,
 }

@@ -22,7 +22,6 @@ use crate::live::task::Task;
 use crate::live::withheld::Withheld;
 use crate::live::{Config, Live, Origin, Problem, Source};
 use crate::namespace::Freshness;
-use crate::newer_calls::explain_unimplemented;
 use crate::report::{Report, truncate};
 use crate::v1::tenant_service_client::TenantServiceClient;
 use crate::v1::{Entry, ListTenantEntriesRequest, RolloutOutcomes, TenantRejection, WatchResponse};
@@ -68,8 +67,7 @@ impl Load<'_> {
             let attempt = |link, request| async move {
                 let mut service =
                     TenantServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX);
-                let result = service.list_tenant_entries(request).await;
-                result.map_err(|status| explain_unimplemented(status, "multi-tenant configs"))
+                service.list_tenant_entries(request).await
             };
             let call = client.read(&Effect::Read, request, attempt);
             let (metadata, page, _) =

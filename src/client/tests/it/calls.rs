@@ -177,10 +177,7 @@ async fn session_resets_when_cluster_id_changes() {
     let node = Fake::start().await;
     let client = client(&[node.endpoint()], 5_000);
     for (cluster, revision) in [("one", 50), ("two", 8)] {
-        node.at_revision(revision).script(|script| {
-            script.sends_cluster_id = true;
-            script.status.cluster_id = cluster.to_owned();
-        });
+        node.at_revision(revision).script(|script| script.status.cluster_id = cluster.to_owned());
         client.set(set()).await.unwrap();
         assert_eq!(client.revision(), revision);
     }

@@ -6,7 +6,7 @@ use crate::support::*;
 #[tokio::test]
 async fn start_waits_for_the_cached_revision() {
     let (node, cache) = (node().await, TempPath::new());
-    node.set_membership(1, &[]).script(|script| script.sends_cluster_id = true);
+    node.set_membership(1, &[]);
     drop(live(&node.endpoint()).cache_file(&cache.path).await.unwrap());
 
     node.reply([Reply::Done(3)]);

@@ -21,6 +21,7 @@ mod prompts;
 mod recorded_caches;
 mod reports;
 mod runtimes;
+mod strict;
 mod support;
 mod tls;
 mod token;

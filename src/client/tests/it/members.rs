@@ -162,8 +162,9 @@ async fn discovers_members_after_announcement_and_after_failover() {
         old.set_membership(1, &[(1, &old.endpoint())]).store(5, "k", "1");
         let client = builder(&old).members_interval(Duration::from_secs(3_600)).build().unwrap();
         let _config = client.namespace("n").live::<serde_json::Value>().await.unwrap();
-        // The watch requests the status once. Discovery lists the members and verifies the node.
-        wait_until("the first round ends", || old.script(|script| script.statuses) >= 3).await;
+        wait_until("the watch opens", || !old.watched().is_empty()).await;
+        // Discovery lists the members and verifies the node.
+        wait_until("the first round ends", || old.script(|script| script.statuses) >= 2).await;
 
         old.set_membership(1, &[(2, &new.endpoint())]);
         new.set_membership(2, &[(2, &new.endpoint())]).store(5, "k", "1");

@@ -168,8 +168,6 @@ fn large(revision: u64) -> v1::WatchResponse {
 #[tokio::test]
 async fn watch_handles_fragmented_stream() {
     let node = Fake::start().await;
-    // Otherwise the client's status request for the cluster ID would queue behind the stream data.
-    node.script(|script| script.sends_cluster_id = true);
     node.stream(vec![change(1), large(2), change(3)], End::Open);
     let proxy = Proxy::start(node.address, Mode::Stutter).await;
     let mut watch = client(&[proxy.endpoint()]).watch_namespaces("").from_revision(1).start();

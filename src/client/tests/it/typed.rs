@@ -312,7 +312,7 @@ async fn transaction_round_trips() {
 }
 
 #[tokio::test]
-async fn dry_run_is_not_applied_by_older_node() {
+async fn failed_dry_run_is_not_applied() {
     let (node, app) = app().await;
     let client = node.client(Options::default());
     let result = client.transaction().then(app.key("k").set(&1)).dry_run().await;

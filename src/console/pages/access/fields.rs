@@ -101,7 +101,7 @@ pub(super) fn parse_token_form(call: &ConsoleCall) -> Result<CreateTokenRequest>
         expires_in_seconds: lifetime_seconds(&call.form)?,
         certificate: None,
         service: call.form.has("service"),
-        // Pages from nodes of older releases have this field.
+        // No page has this field. The service rejects it, instead of creating an ordinary token.
         subject: call.form.non_empty("subject").map(|name| name.trim().to_owned()),
     })
 }

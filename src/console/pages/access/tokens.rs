@@ -124,7 +124,7 @@ pub(super) async fn confirm_revoke(call: &ConsoleCall) -> HandlerResult {
         &html! {
             "Any client using the token " strong { (text(&token.name)) } " will immediately lose access."
             @if call.caller.token_id() == Some(&token.id) { " You are currently using this token and will be signed out." }
-            @if matches!(token.credential, Credential::Subject(_)) { " The user will fall back to any roles assigned by the identity provider." }
+            @if matches!(token.credential, Credential::Subject(_)) { " The user will then have only the roles that bindings grant." }
         },
     )
 }

@@ -115,11 +115,9 @@ pub(super) fn render(call: &ConsoleCall, plan: &Plan, is_recommended: bool) -> M
             (field(STEPS))
             // A timer would take a prompt that fails to render to all users.
             (field(if is_recommended { [EVERY[0], EVERY[1], ""] } else { EVERY }))
-            @if call.service.supports_guarded_rollouts() {
-                p {
-                    (checkbox("Guard: abort if applications fail or crash", GUARDED, is_guarded))
-                    small { "Needs a first step below 100%. Timed steps wait until applications report successful uses with " code { "track" } "." }
-                }
+            p {
+                (checkbox("Guard: abort if applications fail or crash", GUARDED, is_guarded))
+                small { "Needs a first step below 100%. Timed steps wait until applications report successful uses with " code { "track" } "." }
             }
             details open[[USERS, BAKE, ALERT].iter().any(|field| call.form.has(field[0]))] {
                 summary { "First users, time at 100% and alerts" }

@@ -7,9 +7,9 @@ use llm_config_domain::access_index::AccessIndex;
 use llm_config_domain::identity::{self, IdentityOperation, Owner, PutUser};
 use llm_config_domain::search::{self, Search};
 use llm_config_domain::{
-    Action, Address, Approvals, BanOrder, Command, Credential, Environment, Feature, Grant,
-    JsonValue, MemoryStore, Operation, Order, Overlay, Permissions, PolicyScope, Reader, Rejection,
-    Role, Scope, Set, SetPolicy, StoreError, Token, Visit, apply, approvals, bans, limits, policy,
+    Action, Address, Approvals, BanOrder, Command, Credential, Environment, Grant, JsonValue,
+    MemoryStore, Operation, Order, Overlay, Permissions, PolicyScope, Reader, Rejection, Role,
+    Scope, Set, SetPolicy, StoreError, Token, Visit, apply, approvals, bans, limits, policy,
 };
 
 use crate::identity::{ada, binding, scope, session, submit, token};
@@ -80,7 +80,7 @@ fn onboarding(name: &str) -> [Operation; 8] {
 fn assert_flat(cost: impl Fn(&MemoryStore) -> usize) {
     let [small, large] = [5, 50].map(|count| {
         let mut store = bootstrapped_store();
-        submit(&mut store, Operation::Upgrade(Feature::Users.format()));
+        submit(&mut store, Operation::Upgrade(6));
         let others = (0..count).flat_map(|number| onboarding(&format!("t-{number}")));
         onboarding("t")
             .into_iter()
@@ -153,10 +153,10 @@ fn upgrade_raises_limits_and_keeps_blocking_tokens() {
         Operation::CreateToken(Token { credential, expires_at_ms: 5, ..token("ben") }),
     );
     submit(&mut store, Operation::CreateToken(Token { expires_at_ms: 5, ..token("job") }));
-    for id in 2..limits::TOKENS_MAX_BEFORE_FORMAT_6 {
+    for id in 2..10_000 {
         submit(&mut store, Operation::CreateToken(token(&id.to_string())));
     }
-    for id in 0..limits::ROLES_MAX_BEFORE_FORMAT_6 {
+    for id in 0..1_000 {
         submit(&mut store, Operation::PutRole(role(&id.to_string())));
     }
     let more = [Operation::CreateToken(token("new")), Operation::PutRole(role("new"))]
@@ -164,7 +164,7 @@ fn upgrade_raises_limits_and_keeps_blocking_tokens() {
     for command in &more {
         assert!(matches!(run(&mut store, 1, command), Err(Rejection::TooLarge { .. })));
     }
-    submit(&mut store, Operation::Upgrade(Feature::Users.format()));
+    submit(&mut store, Operation::Upgrade(6));
     for command in &more {
         run(&mut store, 9, command).unwrap();
     }
@@ -182,7 +182,7 @@ fn full_ban_table_evicts_oldest_bans_without_a_scan() {
         submit(&mut old, ban(&number.to_string(), limits::BANS_MAX - number));
     }
     let mut upgraded = old.clone();
-    submit(&mut upgraded, Operation::Upgrade(Feature::Users.format()));
+    submit(&mut upgraded, Operation::Upgrade(6));
     let commands = [ban("new", 1), ban("9900", 1), Operation::LiftBan("0".into())]
         .map(|operation| Command::new("root", operation));
     let reads = records_read(&upgraded, |state| {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use llm_config_domain::access_history::{Previous, events_after};
 use llm_config_domain::{
-    Feature, MemoryStore, Operation, Order, Reader as _, Role, Writes, limits, restore,
+    MemoryStore, Operation, Order, Reader as _, Role, Writes, limits, restore,
 };
 
 use crate::identity::{submit, token};
@@ -33,7 +33,7 @@ fn store_after_changes(format: u8) -> MemoryStore {
 fn stores_revoked_tokens_and_read_grants_from_format_8() {
     assert_eq!(store_after_changes(7).rows(TABLE), 0);
 
-    let store = store_after_changes(Feature::AccessHistory.format());
+    let store = store_after_changes(8);
     let events = events_after(&store, 0).unwrap();
     let previous = Vec::from_iter(events.iter().map(|(_, event)| event.previous.clone()));
     let [Previous::Role(created), Previous::Role(deleted), Previous::Token(revoked)] =
@@ -49,7 +49,7 @@ fn stores_revoked_tokens_and_read_grants_from_format_8() {
 
 #[test]
 fn survives_a_restore() {
-    let store = store_after_changes(Feature::AccessHistory.format());
+    let store = store_after_changes(8);
     let mut writes = Writes::new();
     let result = store.scan(&[TABLE], &[TABLE + 1], Order::Ascending, &mut |key, value| {
         writes.insert(key.to_vec(), restore::adopt(key, value, "new")?);
@@ -63,7 +63,7 @@ fn survives_a_restore() {
 
 #[test]
 fn evicts_the_oldest_events() {
-    let mut store = store_after_changes(Feature::AccessHistory.format());
+    let mut store = store_after_changes(8);
     let role = Role { name: "app".into(), ..Role::built_in()[2].clone() };
     for _ in 0..limits::ACCESS_HISTORY_MAX / 2 {
         submit(&mut store, Operation::PutRole(role.clone()));

@@ -10,8 +10,8 @@ use llm_config_domain::identity::{
     UserSession,
 };
 use llm_config_domain::{
-    Action, Authorization, BanOrder, Batch, Command, Credential, Environment, Feature, Grant,
-    MemoryStore, Namespace, Need, Operation, Permissions, Reader, Role, Scope, Token, bans, policy,
+    Action, Authorization, BanOrder, Batch, Command, Credential, Environment, Grant, MemoryStore,
+    Namespace, Need, Operation, Permissions, Reader, Role, Scope, Token, bans, policy,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -191,7 +191,7 @@ proptest! {
         batches in prop::collection::vec(prop::collection::vec(operation(), 1..4), 1..50),
     ) {
         let mut store = bootstrapped_store();
-        submit(&mut store, Operation::Upgrade(Feature::Users.format()));
+        submit(&mut store, Operation::Upgrade(6));
         let mut index = AccessIndex::load(&store, &mut |_| {}).unwrap();
         let mut before = callers(&store, &index);
         for operations in batches {

@@ -3,8 +3,8 @@
 use llm_config_domain::approvals::{self, Approved, Review, production_or_protected};
 use llm_config_domain::{
     Address, Applied, Approvals, Basis, BootstrapCluster, Clearance, Command, Compact, Delete,
-    Environment, Feature, JsonValue, MemoryStore, Namespace, Operation, Origin, PolicyScope,
-    Rejection, Set, SetPolicy, Transition, Txn, TxnOp, query,
+    Environment, JsonValue, MemoryStore, Namespace, Operation, Origin, PolicyScope, Rejection, Set,
+    SetPolicy, Transition, Txn, TxnOp, query,
 };
 
 const PLAN: &str = r#"{"value":2,"from":0,"share":10}"#;
@@ -37,10 +37,7 @@ impl Store {
     fn with(operations: impl IntoIterator<Item = Operation>) -> Self {
         let mut store = Self(MemoryStore::default());
         let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 100 };
-        let setup = [
-            Operation::BootstrapCluster(cluster),
-            Operation::Upgrade(Feature::ApprovalPolicies.format()),
-        ];
+        let setup = [Operation::BootstrapCluster(cluster), Operation::Upgrade(6)];
         setup
             .into_iter()
             .chain(operations)
@@ -162,15 +159,9 @@ fn resume_does_not_override_an_emergency_fix() {
 
 #[test]
 fn older_members_never_receive_policies_or_clearances() {
-    assert_eq!(
-        Command::new("ada", policy("shop", "base", 1)).format(),
-        Feature::ApprovalPolicies.format()
-    );
+    assert_eq!(Command::new("ada", policy("shop", "base", 1)).format(), 6);
     let origin = Origin { clearance: Some(Clearance::Scheduled(())), ..Origin::default() };
-    assert_eq!(
-        Command::new("ada", delete("k", "base")).from_origin(origin).format(),
-        Feature::ApprovalPolicies.format()
-    );
+    assert_eq!(Command::new("ada", delete("k", "base")).from_origin(origin).format(), 6);
 }
 
 #[test]
@@ -182,7 +173,7 @@ fn rejects_a_planned_write_if_its_effects_may_have_changed() {
         (set("k", "staging", "2"), false),
         (set("other", "production", "2"), false),
     ] {
-        let upgrade = Operation::Upgrade(Feature::Effects.format());
+        let upgrade = Operation::Upgrade(7);
         let mut store = Store::with([upgrade, set("k", "base", "1"), concurrent.clone()]);
         let origin = Origin { basis: Some(Basis::new(&[], Some(1)).into()), ..Origin::default() };
         let command = Command::new("ada", set("k", "production", "3")).from_origin(origin);

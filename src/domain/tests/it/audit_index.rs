@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use llm_config_domain::{
-    Address, AuditEvent, AuditKind, AuditQuery, AuditRetention, Command, Feature, MemoryStore,
-    Operation, Order, Reader, StoreError, Visit, audit, limits, query, sweep,
+    Address, AuditEvent, AuditKind, AuditQuery, AuditRetention, Command, MemoryStore, Operation,
+    Order, Reader, StoreError, Visit, audit, limits, query, sweep,
 };
 
 use crate::security::{bootstrapped_store, run, set};
@@ -46,7 +46,7 @@ fn apply(store: &mut MemoryStore, hour: u64, operation: Operation) {
 
 fn upgraded_store() -> MemoryStore {
     let mut store = bootstrapped_store();
-    apply(&mut store, 0, Operation::Upgrade(Feature::AuditIndex.format()));
+    apply(&mut store, 0, Operation::Upgrade(6));
     store
 }
 
@@ -133,7 +133,7 @@ fn reads_are_proportional_to_the_result() {
 #[test]
 fn results_match_a_full_scan_after_clock_corrections() {
     let (mut indexed, mut unindexed) = (upgraded_store(), bootstrapped_store());
-    apply(&mut unindexed, 0, Operation::Upgrade(Feature::AuditIndex.format() - 1));
+    apply(&mut unindexed, 0, Operation::Upgrade(5));
     for store in [&mut indexed, &mut unindexed] {
         for hours in [5..20, 900..901, 0..12, 7..9] {
             append(store, hours);
@@ -150,7 +150,7 @@ fn results_match_a_full_scan_after_clock_corrections() {
 fn sweeps_index_the_records_of_older_releases() {
     let mut store = bootstrapped_store();
     append(&mut store, 0..50);
-    apply(&mut store, 50, Operation::Upgrade(Feature::AuditIndex.format()));
+    apply(&mut store, 50, Operation::Upgrade(6));
     apply(&mut store, 50, Operation::Sweep);
     // The index now ends among the records of this hour.
     for query in queries(20) {

@@ -3,13 +3,13 @@
 use llm_config_domain::erasure::Erase;
 use llm_config_domain::{
     Address, Approvals, AuditKind, AuditQuery, AuditRecord, Clearance, Command, Compare,
-    DeleteSchema, Environment, Feature, JsonValue, Key, MemoryStore, Namespace, Operation, Origin,
+    DeleteSchema, Environment, JsonValue, Key, MemoryStore, Namespace, Operation, Origin,
     PolicyScope, PutSchema, Set, SetPolicy, Step, Txn, TxnOp, audit,
 };
 
 use crate::security::{bootstrapped_store, run};
 
-const COMPLETE: u8 = Feature::CompleteAudit.format();
+const COMPLETE: u8 = 9;
 
 fn store_at(format: u8) -> MemoryStore {
     let mut store = bootstrapped_store();

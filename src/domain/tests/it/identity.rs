@@ -5,8 +5,8 @@ use llm_config_domain::identity::{
     UserSession,
 };
 use llm_config_domain::{
-    Action, Authorization, Command, Credential, Environment, Feature, Grant, MemoryStore,
-    Namespace, Operation, Origin, Rejection, Scope, Token, limits, policy, query,
+    Action, Authorization, Command, Credential, Environment, Grant, MemoryStore, Namespace,
+    Operation, Origin, Rejection, Scope, Token, limits, policy, query,
 };
 
 use crate::security::{bootstrapped_store, run, set};
@@ -74,7 +74,7 @@ pub(crate) fn submit(store: &mut MemoryStore, operation: Operation) {
 fn store() -> MemoryStore {
     let mut store = bootstrapped_store();
     for operation in [
-        Operation::Upgrade(Feature::Users.format()),
+        Operation::Upgrade(6),
         Operation::Identity(binding("editor", scope("team", Environment::Production))),
         Operation::Identity(IdentityOperation::PutUser(PutUser {
             profile: ada(),
@@ -83,7 +83,7 @@ fn store() -> MemoryStore {
         Operation::Identity(IdentityOperation::OpenSession(session(0))),
         Operation::CreateToken(Token { owner: Owner::User(ada().id), ..token("agent") }),
     ] {
-        assert_eq!(Command::new("root", operation.clone()).format(), Feature::Users.format());
+        assert_eq!(Command::new("root", operation.clone()).format(), 6);
         submit(&mut store, operation);
     }
     store
@@ -184,7 +184,7 @@ fn personal_token_waits_for_a_sign_in_after_a_restore_if_suspension_is_on() {
         submit(&mut store, set("k", "1"));
         store
     };
-    submit(&mut store, Operation::Upgrade(Feature::TokenSuspension.format()));
+    submit(&mut store, Operation::Upgrade(7));
     assert!(!is_suspended(&restore(&store)), "an upgraded cluster must opt in");
 
     submit(&mut store, Operation::Identity(IdentityOperation::SetSuspension(500)));
@@ -200,7 +200,7 @@ fn creators_are_stored_from_format_8_until_deletion() {
         let of_token = identity::creators::of_token(store, "job").unwrap();
         [of_token, identity::creators::of_binding(store, "viewer").unwrap()]
     };
-    for (format, expected) in [(7, None), (Feature::Creators.format(), Some(ada().id))] {
+    for (format, expected) in [(7, None), (8, Some(ada().id))] {
         let mut store = store();
         submit(&mut store, Operation::Upgrade(format));
         let admin = Operation::Identity(binding("admin", Scope::default()));

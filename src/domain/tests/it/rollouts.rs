@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 
 use llm_config_domain::rollouts::{self, Evidence, PauseKind, RolloutDetails};
 use llm_config_domain::{
-    Action, Address, BootstrapCluster, Command, Compact, Compare, Delete, Entry, Feature,
-    JsonValue, Lifecycle, MemoryStore, Need, Operation, Order, Reader, Rejection, Rollback, Set,
-    Step, Transition, Txn, TxnOp, Writes, limits, query, restore,
+    Action, Address, BootstrapCluster, Command, Compact, Compare, Delete, Entry, JsonValue,
+    Lifecycle, MemoryStore, Need, Operation, Order, Reader, Rejection, Rollback, Set, Step,
+    Transition, Txn, TxnOp, Writes, limits, query, restore,
 };
 
 const STABLE: &str = "model";
@@ -154,7 +154,7 @@ impl Store {
 
 #[test]
 fn steps_and_promotion_share_one_id() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(step(10));
     let started =
         Lifecycle { id: 1, started_revision: 2, resumed_revision: 2, ..Lifecycle::default() };
@@ -177,7 +177,7 @@ fn steps_and_promotion_share_one_id() {
 
 #[test]
 fn writing_another_value_is_not_a_promotion() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(step(10));
     let operations = [TxnOp::Delete(delete(ROLLOUT)), TxnOp::Set(set(STABLE, "\"medium\""))];
     store.run(Operation::Txn(txn(operations)));
@@ -187,7 +187,7 @@ fn writing_another_value_is_not_a_promotion() {
 
 #[test]
 fn pause_lasts_until_resume() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(step(10));
     assert_eq!(store.pause_reason(), None);
     store.run(pause("latency", step(10)));
@@ -209,7 +209,7 @@ fn release() -> Operation {
 
 #[test]
 fn release_ends_only_a_hold() {
-    let mut store = Store::new(Feature::RolloutHolds.format());
+    let mut store = Store::new(9);
     store.set(step(10));
     store.run(hold());
     assert_eq!(store.pause_reason().as_deref(), Some("predicted"));
@@ -223,7 +223,7 @@ fn release_ends_only_a_hold() {
 
 #[test]
 fn release_does_not_accept_a_new_stable_value() {
-    let mut store = Store::new(Feature::RolloutHolds.format());
+    let mut store = Store::new(9);
     store.set(step(10));
     store.run(hold());
     store.set(set(STABLE, "\"hotfix\""));
@@ -234,13 +234,13 @@ fn release_does_not_accept_a_new_stable_value() {
 #[test]
 fn holds_need_their_format() {
     for operation in [hold(), release()] {
-        assert_eq!(Command::new("ada", operation).format(), Feature::RolloutHolds.format());
+        assert_eq!(Command::new("ada", operation).format(), 9);
     }
 }
 
 #[test]
 fn resume_keeps_id_on_new_stable_value() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(step(10));
     store.set(set(STABLE, "\"medium\""));
     assert_eq!(store.pause_reason().as_deref(), Some("the entry is at version 2, not 1"));
@@ -256,7 +256,7 @@ fn resume_keeps_id_on_new_stable_value() {
 fn change_to_inherited_value_pauses() {
     let base = Address::parse("app", STABLE, "base").unwrap();
     let set_base = |json| Set { address: base.clone(), ..set(STABLE, json) };
-    let mut store = Store::empty(Feature::RolloutLifecycles.format());
+    let mut store = Store::empty(5);
     store.set(set_base("1"));
     store.set(plan(CANDIDATE, 0, 10));
     assert_eq!(store.pause_reason(), None);
@@ -265,7 +265,7 @@ fn change_to_inherited_value_pauses() {
     store.run(Operation::Delete(Delete { address: base.clone(), ..delete(STABLE) }));
     assert_eq!(store.pause_reason().as_deref(), Some("the entry was deleted"));
 
-    let mut overridden = Store::new(Feature::RolloutLifecycles.format());
+    let mut overridden = Store::new(5);
     overridden.set(step(10));
     overridden.set(set_base("2"));
     assert_eq!(overridden.pause_reason(), None);
@@ -274,7 +274,7 @@ fn change_to_inherited_value_pauses() {
 #[test]
 fn aborted_rollout_cannot_be_written_back() {
     for end in [abort(ROLLOUT), Operation::Delete(delete(ROLLOUT))] {
-        let mut store = Store::new(Feature::RolloutLifecycles.format());
+        let mut store = Store::new(5);
         store.set(step(10));
         store.run(end);
         store.assert_rejects_write_back();
@@ -290,7 +290,7 @@ fn aborted_rollout_cannot_be_written_back() {
 
 #[test]
 fn overwritten_rollout_has_ended() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(step(10));
     store.set(plan("\"medium\"", 1, 10));
     assert_eq!(store.lifecycle().id, 2);
@@ -316,7 +316,7 @@ fn only_explicit_start_repeats_ended_rollout() {
         (Operation::Txn(approval), None),
         (Operation::Set(create), Some("it repeats rollout 1, which has ended")),
     ] {
-        let mut store = Store::new(Feature::RolloutLifecycles.format());
+        let mut store = Store::new(5);
         store.set(step(10));
         store.run(abort(ROLLOUT));
         store.run(start);
@@ -327,7 +327,7 @@ fn only_explicit_start_repeats_ended_rollout() {
 #[test]
 fn imported_rollout_that_has_advanced_starts_paused() {
     for (percent, is_paused) in [(10, false), (50, true)] {
-        let mut store = Store::new(Feature::RolloutLifecycles.format());
+        let mut store = Store::new(5);
         store.run(Operation::Txn(txn([TxnOp::Set(step(percent))])));
         assert_eq!(store.pause_reason().is_some(), is_paused, "{percent}");
     }
@@ -335,7 +335,7 @@ fn imported_rollout_that_has_advanced_starts_paused() {
 
 #[test]
 fn remembers_limited_number_of_ended_rollouts() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     for candidate in 0..=limits::ENDED_ROLLOUTS_MAX {
         store.set(plan(&candidate.to_string(), 1, 10));
     }
@@ -346,10 +346,10 @@ fn remembers_limited_number_of_ended_rollouts() {
 
 #[test]
 fn rollout_that_ended_before_upgrade_cannot_be_written_back() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format() - 1);
+    let mut store = Store::new(4);
     store.set(step(10));
     store.run(Operation::Delete(delete(ROLLOUT)));
-    store.run(Operation::Upgrade(Feature::RolloutLifecycles.format()));
+    store.run(Operation::Upgrade(5));
     store.assert_rejects_write_back();
     store.assert_has_ended(rollback(ROLLOUT, 1));
 
@@ -362,10 +362,10 @@ fn rollout_that_ended_before_upgrade_cannot_be_written_back() {
 
 #[test]
 fn rollout_that_started_before_upgrade_keeps_its_label() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format() - 1);
+    let mut store = Store::new(4);
     store.set(step(10));
     store.set(step(50));
-    store.run(Operation::Upgrade(Feature::RolloutLifecycles.format()));
+    store.run(Operation::Upgrade(5));
     assert_eq!((store.latest(ROLLOUT).rollout_id(), store.pause_reason()), (None, None));
     store.set(step(100));
     assert_eq!(store.latest(ROLLOUT).rollout_id(), Some(2));
@@ -378,7 +378,7 @@ fn stores_rollouts_as_ordinary_entries_before_upgrade() {
     const ORDINARY: &str = "regular/model";
     let records = |key: &str| {
         let step = |percent| Set { address: address(key), ..step(percent) };
-        let mut store = Store::new(Feature::RolloutLifecycles.format() - 1);
+        let mut store = Store::new(4);
         store.set(step(10));
         store.set(step(50));
         store.run(Operation::Delete(delete(key)));
@@ -396,11 +396,11 @@ fn stores_rollouts_as_ordinary_entries_before_upgrade() {
 
 #[test]
 fn restore_pauses_until_resume() {
-    for format in [Feature::RolloutLifecycles.format() - 1, Feature::RolloutLifecycles.format()] {
+    for format in [4, 5] {
         let mut original = Store::new(format);
         original.set(step(10));
         let mut store = original.restored();
-        store.run(Operation::Upgrade(Feature::RolloutLifecycles.format()));
+        store.run(Operation::Upgrade(5));
         store.set(step(50));
         assert_eq!(store.pause_reason().as_deref(), Some("the cluster was restored from a backup"));
         store.run(transition(Transition::Resume, TxnOp::Set(step(50))));
@@ -411,7 +411,7 @@ fn restore_pauses_until_resume() {
 
 #[test]
 fn rollout_started_after_restore_runs() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format()).restored();
+    let mut store = Store::new(5).restored();
     store.set(step(10));
     assert_eq!(store.pause_reason(), None);
 }
@@ -420,14 +420,14 @@ fn rollout_started_after_restore_runs() {
 fn abort_cannot_delete_ordinary_entries() {
     assert_eq!(abort(ROLLOUT).needs(), [Need::at(Action::Abort, &address(ROLLOUT))]);
     assert!(Command::new("ada", abort(STABLE)).validate().is_err());
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(set(ROLLOUT, r#"{"owner":"ada"}"#));
     assert_eq!(store.try_run(abort(ROLLOUT)), Err(Rejection::NotFound));
 }
 
 #[test]
 fn pause_and_resume_require_current_rollout() {
-    let mut store = Store::new(Feature::RolloutLifecycles.format());
+    let mut store = Store::new(5);
     store.set(step(10));
     assert_eq!(store.try_run(pause("latency", step(50))), Err(Rejection::NotFound));
     store.run(abort(ROLLOUT));
@@ -493,7 +493,7 @@ fn guard_and_details_last_as_long_as_the_rollout() {
     let pause_kind = PauseKind::Rejection.into();
     let paused = RolloutDetails { pause_kind, ..RolloutDetails::default() };
     let pause = with_details(Transition::Pause("no".into()), TxnOp::Set(step(10)), paused);
-    let format = Feature::GuardedRollouts.format();
+    let format = 9;
     for operation in [&start, &pause] {
         assert_eq!(Command::new("ada", operation.clone()).format(), format);
     }
@@ -519,4 +519,14 @@ fn guard_and_details_last_as_long_as_the_rollout() {
     store.run(transition(Transition::Start, TxnOp::Set(step(10))));
     let next = store.lifecycle();
     assert!(!next.is_guarded && next.ignored_tokens.is_empty() && next.evidence.is_none());
+}
+
+#[test]
+fn copied_rollout_stores_the_kind_of_its_pause_from_format_9() {
+    for (format, kind) in [(8, PauseKind::Unspecified), (9, PauseKind::Copied)] {
+        let mut store = Store::new(format);
+        store.run(Operation::Txn(txn([TxnOp::Set(step(50))])));
+        assert!(store.pause_reason().is_some());
+        assert_eq!(store.lifecycle().pause_kind(), kind, "format {format}");
+    }
 }

@@ -27,7 +27,9 @@ fn command(store: &MemoryStore, step: &str) -> Command {
         value => set(&format!(r#"{{"value":{value},"from":1,"share":10}}"#)),
     };
     let origin = if step.contains("undo") { ValueOrigin::Undo } else { ValueOrigin::Edit };
-    let basis = Basis::default().with_origin(origin, &query::meta(store).unwrap());
+    // Format 7 can't store an origin.
+    let has_origins = query::meta(store).unwrap().active_format >= 8;
+    let basis = Basis::default().with_origin(if has_origins { origin } else { ValueOrigin::Edit });
     Command::new("ada", operation)
         .from_origin(Origin { basis: Some(basis.into()), ..Origin::default() })
 }

@@ -16,8 +16,7 @@ use std::time::{Duration, Instant};
 
 use llm_config_domain::sweep::{has_audit_backlog, has_purge_backlog};
 use llm_config_domain::{
-    Command, Compact, Feature, Meta, Operation, Origin, StoreError, compaction_that_frees,
-    discard_that_frees, query,
+    Command, Compact, Meta, Operation, Origin, StoreError, discard_that_frees, query,
 };
 
 use crate::cluster::sweep::{ACTOR, commit};
@@ -98,8 +97,7 @@ impl Discard {
             }
             // The rest of the log may still cover the shortfall itself.
             Ok(None) if self.attempts > 0 => self.attempts = 0,
-            Ok(None) if can_sweep(node) => audit_log::shrink(node, self.had_space).await,
-            Ok(None) => {}
+            Ok(None) => audit_log::shrink(node, self.had_space).await,
             Err(error) => tracing::warn!(reason = %error, "failed to measure the change log"),
         }
     }
@@ -108,10 +106,6 @@ impl Discard {
 /// Returns the new start of the change log and the commands that free `bytes`, if there are any.
 fn plan(node: &Node, bytes: u64) -> Result<Option<(u64, Vec<Operation>)>, StoreError> {
     let view = node.local.state.view();
-    if !Feature::DeletedHistory.is_in(node.local.state.active_format()) {
-        let compact = |revision| (revision, vec![Operation::Compact(Compact { revision })]);
-        return Ok(compaction_that_frees(&view, bytes)?.map(compact));
-    }
     let Some(discard) = discard_that_frees(&view, bytes)? else { return Ok(None) };
     let revision = discard.revision;
     Ok(Some((revision, discard.into_commands().into_iter().map(Operation::Discard).collect())))
@@ -136,7 +130,7 @@ async fn observe(node: &Arc<Node>) -> Option<Observation> {
         finish_compaction(node).await;
         return None;
     }
-    if can_sweep(node) && has_audit_backlog(&meta) {
+    if has_audit_backlog(&meta) {
         return None;
     }
     Some(Observation {
@@ -166,10 +160,6 @@ fn is_store_too_large(node: &Node) -> bool {
     // If even an empty store wouldn't fit, other files have filled the disk.
     let measurement = node.space.measured();
     node.space.shortfall_bytes() < measurement.used_bytes.saturating_sub(measurement.log_bytes)
-}
-
-fn can_sweep(node: &Node) -> bool {
-    Feature::AuditIndex.is_in(node.local.state.active_format())
 }
 
 fn is_compacting(meta: &Meta) -> bool {

@@ -236,7 +236,7 @@ mod tests {
             let reply = pb::AppendReply { omitted_replies, ..Default::default() };
             take_request(&mut in_flight, &reply).map(|request| request.term)
         };
-        assert_eq!(credited(0), Some(1), "release 0.4 responds to every request");
+        assert_eq!(credited(0), Some(1), "an optional response can be sent");
         assert_eq!(credited(1), Some(2));
         assert_eq!(credited(2), None, "a required response cannot be omitted");
     }

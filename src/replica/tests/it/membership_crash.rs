@@ -31,10 +31,6 @@ fn child_main() {
         cluster.all_ready().await;
         cluster.all_registered().await;
         cluster.node(1).propose(set("before", 1), test_deadline()).await.unwrap();
-        if operation == "swap" {
-            let is_finalized = || cluster.node(1).upgrade_status().is_finalized();
-            eventually("the newest format is active", is_finalized).await;
-        }
         if JOINING.contains(&operation.as_str()) {
             cluster.start_joiner(4).await;
         }

@@ -54,15 +54,13 @@ struct Plan {
     restore: bool,
 }
 
-/// The response to a restore. A node that runs 0.3.0 sends no body.
+/// The response to a restore.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RestoredBackup {
     pub(crate) revision: u64,
-    pub(crate) record_format: u8,
     /// The old cluster's target size, unless the new cluster has its own.
     pub(crate) dropped_target: Option<u32>,
-    /// The keys that the backup's secrets need, and that the node doesn't have. Unset before 0.6.
-    #[serde(default)]
+    /// The keys that the backup's secrets need, and that the node doesn't have.
     pub(crate) missing_master_keys: Vec<String>,
 }
 
@@ -188,15 +186,10 @@ impl Bootstrapper {
                 .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
             self.check_no_cluster(|id| id == source).await?;
             block_in_place(|| enrollment.restore(root, &upload.0)).map(
-                |Restored { revision, record_format, dropped_target, source, .. }| {
+                |Restored { revision, dropped_target, source, .. }| {
                     let dropped_target = if plan.voters.is_some() { None } else { dropped_target };
                     let missing_master_keys = self.missing_master_keys(source.manifest.master_keys);
-                    Some(RestoredBackup {
-                        revision,
-                        record_format,
-                        dropped_target,
-                        missing_master_keys,
-                    })
+                    Some(RestoredBackup { revision, dropped_target, missing_master_keys })
                 },
             )
         } else {

@@ -1,6 +1,5 @@
 //! Adds a running node that has a new ID to the cluster, and waits for the leader to promote it.
 
-use llm_config_domain::LAST_AUTOMATIC_FORMAT;
 use llm_config_replica::{Disk, Enrollment, Replica, Role};
 use llm_config_service::util::ticks::next_round;
 use llm_config_service::{JoinRequest, JoinStep, LearnerState, Service};
@@ -107,9 +106,6 @@ fn next_step(service: &Service, voters_min: Option<usize>) -> Next {
             Some(LearnerState::WrongMasterKey) => Next::Wait(
                 "cannot become a voter: --master-key-file is missing the cluster's master key",
             ),
-            None if status.role == Role::Learner && has_older_leader(replica) => {
-                Next::Send(JoinStep::Promote)
-            }
             // A standby stays ready during a leader change and during its own promotion.
             _ if service.joining().is_none() => Next::Standby,
             Some(LearnerState::QuotaFull) => {
@@ -129,15 +125,6 @@ fn next_step(service: &Service, voters_min: Option<usize>) -> Next {
     match tokio::task::block_in_place(|| Disk::inspect(replica.data_dir())) {
         Ok(Disk::Member { is_bootstrapping: false, .. }) => Next::Done,
         _ => Next::Wait("bootstrapping the cluster"),
-    }
-}
-
-/// Returns whether the leader runs a release that promotes a learner only on request.
-fn has_older_leader(replica: &Replica) -> bool {
-    match replica.leader_id().and_then(|id| replica.node_reports().remove(&id)) {
-        Some(report) => report.membership.is_none(),
-        // Releases before 0.3 send no report.
-        None => replica.upgrade_status().active_format < LAST_AUTOMATIC_FORMAT,
     }
 }
 

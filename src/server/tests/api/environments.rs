@@ -1,4 +1,4 @@
-//! Custom environments in a cluster, in the metrics, and before an upgrade is finalized.
+//! Custom environments in a cluster and in the metrics.
 
 use llm_config_domain::limits::CUSTOM_ENVIRONMENTS_MAX;
 
@@ -6,7 +6,7 @@ use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_accepts_a_new_environment_immediately() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let leader = cluster.leader().await;
     for (index, follower) in cluster.others(leader).into_iter().enumerate() {
         leader.put(&format!("/api/v1/environments/qa{index}"), "").await.expect(200);
@@ -24,7 +24,6 @@ async fn every_node_accepts_a_new_environment_immediately() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_covers_the_maximum_number_of_environments() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     for index in 0..CUSTOM_ENVIRONMENTS_MAX {
         node.put(&format!("/api/v1/environments/e{index}"), "").await.expect(200);
     }
@@ -45,24 +44,8 @@ async fn a_plan_covers_the_maximum_number_of_environments() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requires_a_finalized_upgrade() {
-    let node = unfinalized().await;
-    let added = node.put_as(ROOT, "/api/v1/environments/qa", &Value::Null).await;
-    assert_eq!(added.json()["code"], "UPGRADE_PENDING");
-    let write =
-        node.put_as(ROOT, "/api/v1/configs/app/key", &json!({"value": 1, "env": "qa"})).await;
-    write.problem(400, "INVALID_ARGUMENT");
-    node.put_as(ROOT, "/api/v1/configs/app/key", &json!({"value": 1})).await.expect(201);
-    let start = json!({"value": 2, "users": ["ada"], "propose": "why"});
-    node.post_as(ROOT, "/api/v1/rollouts/app/key/start", &start)
-        .await
-        .problem(409, "UPGRADE_PENDING");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn listing_the_built_in_environments_does_not_allow_granting_all() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let built_in = ["base", "development", "staging", "production", "edge"];
     let role =
         json!({"grants": [{"actions": ["auth"]}, {"actions": ["read"], "environments": built_in}]});
@@ -76,7 +59,7 @@ async fn listing_the_built_in_environments_does_not_allow_granting_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removal_needs_the_clients_of_every_node() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let leader = cluster.leader().await;
     leader.put("/api/v1/environments/qa", "").await.expect(200);
     cluster.others(leader)[0].stop().await;

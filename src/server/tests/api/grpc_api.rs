@@ -308,7 +308,6 @@ async fn stopped_node_releases_ports_and_data_dir() {
 async fn plans_applies_and_lists_a_revert() {
     use v1::plan_request::{Intent, RevertTo};
     let (node, mut config) = ListeningNode::connect().await;
-    wait_until_upgraded(node.service()).await;
     let mut plans = v1::plan_service_client::PlanServiceClient::new(channel(node.ports.grpc).await);
     ok(config.set(set("k", "1"))).await;
     ok(config.set(set("k", "2"))).await;

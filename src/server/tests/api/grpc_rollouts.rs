@@ -11,7 +11,6 @@ use crate::support::*;
 /// Starts a node on which `model` is "small" in base.
 async fn connect() -> (ListeningNode, ConfigServiceClient<Channel>, RolloutServiceClient<Channel>) {
     let (node, mut configs) = ListeningNode::connect().await;
-    wait_until_upgraded(node.service()).await;
     ok(configs.set(set("model", r#""small""#))).await;
     let rollouts = RolloutServiceClient::new(channel(node.ports.grpc).await);
     (node, configs, rollouts)
@@ -131,13 +130,12 @@ async fn reads_and_watches_include_rollout_id() {
 #[tokio::test(flavor = "multi_thread")]
 async fn promotion_applies_description_and_tags() {
     let (_node, mut configs, mut client) = connect().await;
-    let request = v1::StartRolloutWithDetailsRequest {
-        users: Vec::new(),
-        rollout: Some(start()),
+    let request = v1::StartRolloutRequest {
         description: "Larger".into(),
         tags: vec!["costly".into()],
+        ..start()
     };
-    ok(client.start_rollout_with_details(request.clone())).await;
+    ok(client.start_rollout(request.clone())).await;
     ok(client.promote_rollout(update())).await;
     let get = v1::GetRequest { environment: "edge".into(), ..get("model") };
     let entry = ok(configs.get(get)).await.entry.unwrap();

@@ -1,11 +1,11 @@
 //! Tests authentication and authorization over gRPC.
 
 use http::HeaderValue;
+use llm_config_api::grpc::{Gateway, gateway};
 use llm_config_proto::v1::security_service_client::SecurityServiceClient;
 use llm_config_proto::v1::verify_audit_response::Verdict;
-use llm_config_server::grpc::{Gateway, gateway};
-use llm_config_server::peer::PeerAddress;
-use llm_config_server::settings::LimitSettings;
+use llm_config_service::auth::peer::PeerAddress;
+use llm_config_service::settings::LimitSettings;
 use tonic::body::Body;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
@@ -45,24 +45,6 @@ fn with_roles(name: &str, roles: &[&str]) -> v1::CreateTokenRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subject_token_has_no_bearer_secret() {
-    let node = secured().await;
-    node.wait_until_upgraded().await;
-    let mut admin = SecurityServiceClient::new(with_token(&node, ROOT));
-    let request = |subject: &str| v1::CreateSubjectTokenRequest {
-        token: Some(with_roles("ada", &["editor"])),
-        subject: subject.to_owned(),
-    };
-    let reply = ok(admin.create_subject_token(request("ada@example.com"))).await;
-    let info = reply.info.unwrap();
-    assert_eq!([&info.subject, &info.prefix, &reply.token], ["ada@example.com", "", ""]);
-    for invalid in [request(""), v1::CreateSubjectTokenRequest { token: None, ..request("ben") }] {
-        let status = admin.create_subject_token(invalid).await.unwrap_err();
-        assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn token_grants_role_permissions_until_revoked() {
     let limits = LimitSettings { principal: 1_000, address: 1_000 };
     let node = secured_with(|options| options.security.limits = limits).await;
@@ -98,11 +80,11 @@ async fn token_grants_role_permissions_until_revoked() {
     assert_eq!(caller.environments, info.environments.clone());
 
     let mut admin = SecurityServiceClient::new(with_token(&node, ROOT));
-    let tokens = ok(admin.list_tokens(v1::ListTokensRequest {})).await.items;
+    let tokens = ok(admin.list_tokens(v1::ListTokensRequest::default())).await.items;
     assert!(tokens.contains(&info), "{tokens:?}");
     let request = message!(WatchRequest, namespace: "ns", environment: "base");
     let mut watch = ok(client.watch(request)).await;
-    admin.revoke_token(v1::RevokeTokenRequest { id: info.id.clone() }).await.unwrap();
+    admin.revoke_token(message!(RevokeTokenRequest, id: info.id.clone())).await.unwrap();
     let status = client.get(get("k")).await.unwrap_err();
     assert_eq!((status.code(), reason(&status)), (Code::Unauthenticated, "UNAUTHENTICATED".into()));
     assert!(status.metadata().contains_key("ratelimit-remaining"), "{status:?}");
@@ -115,7 +97,7 @@ async fn token_grants_role_permissions_until_revoked() {
         .await
         .expect("health checks should not require a token");
     assert_eq!(reason(&watch_error(&mut watch).await), "UNAUTHENTICATED");
-    let status = admin.revoke_token(v1::RevokeTokenRequest { id: info.id }).await.unwrap_err();
+    let status = admin.revoke_token(message!(RevokeTokenRequest, id: info.id)).await.unwrap_err();
     assert_eq!(reason(&status), "NOT_FOUND");
 }
 
@@ -130,24 +112,24 @@ async fn manages_roles() {
     };
     let grants = [grant(&["read", "write"]), grant(&["delete"])];
     let role = message!(Role, name: "ops", description: "x", grants: grants);
-    let put = v1::PutRoleRequest { role: Some(role.clone()) };
+    let put = message!(PutRoleRequest, role: role.clone());
     let new_role = ok(admin.put_role(put)).await.role;
     assert_eq!(new_role, Some(role.clone()));
     let name = || "ops".to_owned();
     let response = ok(admin.get_role(v1::GetRoleRequest { name: name() })).await;
     assert_eq!(response.role, Some(role));
-    let roles = ok(admin.list_roles(v1::ListRolesRequest {})).await.items;
+    let roles = ok(admin.list_roles(v1::ListRolesRequest::default())).await.items;
     let names: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.built_in)).collect();
     assert!(names.contains(&("ops", false)) && names.contains(&("admin", true)), "{names:?}");
 
     let reply = token(&node, with_roles("o", &["ops"])).await;
     let mut client = ConfigServiceClient::new(with_token(&node, &reply.token));
     client.set(set("k", "1")).await.unwrap();
-    admin.delete_role(v1::DeleteRoleRequest { name: name() }).await.unwrap();
+    admin.delete_role(message!(DeleteRoleRequest, name: name())).await.unwrap();
     assert_eq!(client.set(set("k", "2")).await.unwrap_err().code(), Code::PermissionDenied);
 
     let cases = [
-        (admin.put_role(v1::PutRoleRequest { role: None }).await.unwrap_err(), "INVALID_ARGUMENT"),
+        (admin.put_role(v1::PutRoleRequest::default()).await.unwrap_err(), "INVALID_ARGUMENT"),
         (admin.get_role(v1::GetRoleRequest { name: name() }).await.unwrap_err(), "NOT_FOUND"),
         (admin.create_token(with_roles("x", &["unknown"])).await.unwrap_err(), "INVALID_ARGUMENT"),
     ];
@@ -326,21 +308,26 @@ async fn pages_tokens_and_roles_by_name() {
         token(&node, with_roles(name, &["viewer"])).await;
     }
     let mut admin = SecurityServiceClient::new(with_token(&node, ROOT));
-    let page = |prefix: &str, limit, cursor: &str| v1::NamePageRequest {
-        prefix: prefix.into(),
-        limit,
+    let tokens = |cursor: &str| v1::ListTokensRequest {
+        prefix: "ci-".into(),
+        limit: 2,
         cursor: cursor.into(),
     };
-    let first = ok(admin.list_token_page(page("ci-", 2, ""))).await;
-    let last = ok(admin.list_token_page(page("ci-", 2, &first.next_cursor))).await;
+    let first = ok(admin.list_tokens(tokens(""))).await;
+    let last = ok(admin.list_tokens(tokens(&first.next_cursor))).await;
     let names: Vec<_> = first.items.iter().chain(&last.items).map(|token| &token.name).collect();
     assert_eq!(names, ["ci-a", "ci-b", "ci-c"]);
     assert_eq!((first.items.len(), last.next_cursor.as_str()), (2, ""));
 
-    let foreign_cursor = admin.list_role_page(page("ci-", 2, &first.next_cursor)).await;
+    let page = |prefix: &str, limit, cursor: &str| v1::ListRolesRequest {
+        prefix: prefix.into(),
+        limit,
+        cursor: cursor.into(),
+    };
+    let foreign_cursor = admin.list_roles(page("ci-", 2, &first.next_cursor)).await;
     assert_eq!(reason(&foreign_cursor.unwrap_err()), "INVALID_ARGUMENT");
-    let first = ok(admin.list_role_page(page("", 1, ""))).await;
-    let rest = ok(admin.list_role_page(page("", 0, &first.next_cursor))).await;
-    let all = ok(admin.list_roles(v1::ListRolesRequest {})).await;
+    let first = ok(admin.list_roles(page("", 1, ""))).await;
+    let rest = ok(admin.list_roles(page("", 0, &first.next_cursor))).await;
+    let all = ok(admin.list_roles(v1::ListRolesRequest::default())).await;
     assert_eq!([first.items, rest.items].concat(), all.items);
 }

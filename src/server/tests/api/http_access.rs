@@ -6,8 +6,8 @@ use futures::future::join_all;
 use llm_config_domain::{Command, Credential, Operation, Scope, Token};
 use llm_config_net::tls::Names;
 use llm_config_replica::{Role, wall_clock_ms};
-use llm_config_server::peer::{ClientCertificate, PeerAddress};
-use llm_config_server::settings::LimitSettings;
+use llm_config_service::auth::peer::{ClientCertificate, PeerAddress};
+use llm_config_service::settings::LimitSettings;
 
 use crate::support::*;
 
@@ -397,7 +397,7 @@ fn use_master_keys(node: &Api, file: &std::path::Path, keys: &[&str]) {
 
 fn new_master_key(dir: &std::path::Path) -> String {
     let file = dir.join("new-master-key");
-    llm_config_server::secrets::generate_file(&file).unwrap();
+    llm_config_service::secrets::generate_file(&file).unwrap();
     let key = std::fs::read_to_string(&file).unwrap();
     std::fs::remove_file(file).unwrap();
     key
@@ -736,7 +736,6 @@ async fn tokens_and_roles_are_paged_on_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_creation_prunes_long_expired_tokens() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let tokens = [
         ("!blocked".to_owned(), Credential::Subject("ada@example.com".into()), 1),
         ("!old".to_owned(), Credential::Hash([1; 32]), 1),

@@ -1,6 +1,6 @@
 //! Tests CORS, security headers, and tokens in URLs.
 
-use llm_config_server::http::Browser;
+use llm_config_api::http::Browser;
 
 use crate::support::*;
 

@@ -17,7 +17,6 @@ struct Team {
 impl Team {
     async fn new() -> Self {
         let node = secured().await;
-        node.wait_until_upgraded().await;
         let mut team = Team { node, tokens: BTreeMap::new() };
         team.role("author", "propose", "shop", "production").await;
         team.role("owner", "approve", "shop", "production").await;
@@ -360,7 +359,6 @@ async fn approved_rollout_advances_automatically() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn allows_self_approval_without_auth() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let body = json!({"comment": "test", "operations": greet("hi")}).to_string();
     let proposal = proposal_path(&node.post(CHANGES, &body).await.expect(201));
     assert_eq!(
@@ -463,8 +461,8 @@ async fn proposal_state_ignores_comment_text() {
     has(&team.get(&applied).await.expect(200), json!({"state": "done"}));
 }
 
-/// Released clients match these phrases in error messages, so they must never change. New code
-/// should use the structured fields instead.
+/// The 0.6 CLI and SDKs match these phrases in error messages. New code should use the structured
+/// fields instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_keep_the_phrases_that_released_clients_match() {
     let team = Team::new().await;

@@ -1,7 +1,7 @@
 //! Tests client reports and the client list.
 
 use llm_config_proto::v1::RenderFailure;
-use llm_config_server::service::{Context, ReportRequest};
+use llm_config_service::{Context, ReportRequest};
 
 use crate::support::*;
 
@@ -88,7 +88,7 @@ async fn client_list_and_removal_respect_permissions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn goodbye_removes_the_copies_on_all_nodes() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let nodes = &cluster.nodes;
     let context = |node: usize, sequence: u64| Context { sequence, ..nodes[node].context() };
     let send = async |node: usize, id: &str, problems: &[&str]| {
@@ -126,7 +126,6 @@ async fn goodbye_removes_the_copies_on_all_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn problems_in_unprotected_test_environments_are_counted_separately() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let revision = set(&node, "shop", "base").await;
     node.put_as(ROOT, "/api/v1/policies/shop?env=staging", &json!({"approvals": 1}))
         .await
@@ -152,7 +151,6 @@ async fn problems_in_unprotected_test_environments_are_counted_separately() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_says_when_a_client_can_fall_back() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     set(&node, "shop", "base").await;
     let mut watch = node.watch_as(ROOT, "?namespace=shop").await;
     read_until(&mut watch, "bookmark").await;

@@ -231,7 +231,7 @@ async fn lists_are_paginated() {
     }
     let empty = node.get("/api/v1/configs/nothing").await.expect(200);
     has(&empty, json!({"items": [], "next_cursor": null}));
-    // This cursor was issued by 0.2.0 and points after key `a`. It must remain valid because
+    // This recorded cursor points after key `a`. It must remain valid because
     // clients can paginate across nodes during a rolling upgrade.
     let next_page = "/api/v1/configs/app?limit=1&cursor=011152074f1456dd9461";
     assert_eq!(node.get(next_page).await.expect(200)["items"][0]["key"], "k00");

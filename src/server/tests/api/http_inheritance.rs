@@ -21,7 +21,6 @@ async fn diff_uses_the_inherited_values_that_the_caller_can_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policy_lists_everyone_who_can_change_an_environment() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     node.make_token("editor", json!({"name": "in all"})).await;
     for env in ["base", "staging", "production"] {
         node.make_token("editor", json!({"name": format!("in {env}"), "environments": [env]}))
@@ -56,7 +55,6 @@ async fn policy_lists_everyone_who_can_change_an_environment() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alert_needs_a_permission_in_the_protected_environment_that_serves_a_rollout() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     node.put_as(ROOT, "/api/v1/environments/prod-eu", &json!({})).await.expect(200);
     for (key, env) in [("shared", "base"), ("eu", "base"), ("eu", "production")] {
         let path = format!("/api/v1/configs/shop/{key}");

@@ -101,7 +101,6 @@ async fn reveal_requires_permission_on_source_layer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn protected_namespace_is_a_layer_only_if_a_client_reports_it() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("shop/model", "base", json!("small")).await;
     node.put("/api/v1/policies/shop?env=production", json!({})).await.expect(204);
     let warns = async || {

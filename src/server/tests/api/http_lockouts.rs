@@ -24,7 +24,6 @@ async fn locked_out(node: &Api, query: &str, field: &str) -> Value {
 
 async fn revoked_token(node: &Api, namespaces: &[&str]) -> String {
     let scope = json!({"name": "web", "namespaces": namespaces, "environments": ["production"]});
-    node.wait_until_upgraded().await;
     let (id, token) = node.make_token("viewer", scope).await;
     node.wait_until_token_accepted(&token).await;
     node.delete_as(ROOT, &format!("/api/v1/auth/tokens/{id}")).await.expect(204);
@@ -90,7 +89,6 @@ async fn older_sdk_is_listed_wherever_its_token_could_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn narrowed_role_is_listed_as_insufficient() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let allow = async |namespace: &str| {
         let role = json!({"grants": [{"actions": ["read"], "namespaces": [namespace]}]});
         node.put_as(ROOT, "/api/v1/auth/roles/app", &role).await.expect(200);
@@ -142,7 +140,6 @@ async fn revoked_watch_is_listed_unless_the_client_has_a_new_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rotation_of_a_large_fleet_is_not_a_lockout() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let (token_id, token) = node.make_token("viewer", json!({})).await;
     let bearer = format!("Bearer {token}");
     let report = json!({"name": "web", "cluster": "", "revision": 1});
@@ -170,7 +167,7 @@ async fn banner_appears_only_within_the_former_scope() {
     let node = secured().await;
     let token = revoked_token(&node, &["shop"]).await;
     assert_eq!(load(&node, &token, "both", "shop,billing").await, 401);
-    // An older SDK doesn't describe itself.
+    // This client doesn't describe itself.
     assert_eq!(node.get_as(&token, "/api/v1/watch?namespace=shop").await.status, 401);
     for (namespace, expected) in [("shop", 2), ("billing", 0)] {
         let filter = ProblemFilter::Namespace(Namespace::parse(namespace).unwrap(), None);

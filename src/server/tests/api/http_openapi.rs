@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::support::*;
 
 pub fn document() -> Value {
-    serde_json::to_value(llm_config_server::http::document()).unwrap()
+    serde_json::to_value(llm_config_api::http::document()).unwrap()
 }
 
 pub fn operations(document: &Value) -> Vec<(String, String, Value)> {

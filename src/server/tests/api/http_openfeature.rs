@@ -116,7 +116,6 @@ async fn invalid_environment_returns_ofrep_error() {
 #[tokio::test(flavor = "multi_thread")]
 async fn named_user_gets_the_candidate_at_zero_percent() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("app/tone", "base", json!("formal")).await;
     let start = json!({"value": "casual", "users": ["ada"]});
     assert!(

@@ -41,7 +41,6 @@ async fn resolve_lists_overridden_entries_without_values() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tenant_listing_reveals_only_secrets_that_a_tenant_receives() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     for entry in ["t%2Fa/key", "shop/key", "zoo/key"] {
         for env in ["base", "production"] {
             set_secret(&node, entry, env).await;

@@ -7,7 +7,6 @@ const PLAN: &str = "/api/v1/plan";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plans_applies_and_lists_a_promotion() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("shop/k", "staging", json!(1)).await;
     let promote = json!({"promote": {"namespace": "shop", "from": "staging", "to": "production"}});
     let plan = node.post(PLAN, &promote).await.expect(200);
@@ -29,7 +28,6 @@ async fn plans_applies_and_lists_a_promotion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plans_rollout_requests() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("shop/k", "base", json!(1)).await;
     let after = async |intent: &str, fields| {
         let body = json!({intent: merged(json!({"namespace": "shop", "key": "k"}), &fields)});

@@ -28,7 +28,6 @@ async fn txn(node: &SingleNode, query: &str, ops: &[Value]) -> TestResponse {
 async fn schema(node: &SingleNode, key: &str, text: &str) {
     let schema: Value = serde_json::from_str(text).unwrap();
     let (path, body) = (path(key).replace("configs", "schemas"), json!({"schema": schema}));
-    node.wait_until_upgraded().await;
     node.put(&path, body).await.expect(201);
 }
 
@@ -217,7 +216,6 @@ async fn dry_run_reports_errors_without_writing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_delete_names_only_the_entries_that_the_caller_can_read() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let schema = json!({"schema": {"x-entry": "model/"}});
     node.put_as(ROOT, "/api/v1/schemas/app/tenant%2F*", &schema).await.expect(201);
     node.put_as(ROOT, &path("model/chat"), &json!({"value": []})).await.expect(201);

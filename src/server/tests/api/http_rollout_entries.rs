@@ -117,7 +117,6 @@ async fn alert_aborts_rollout() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rollout_advances_unless_entry_changes() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let entry = |key: &str| format!("/api/v1/configs/app/{key}");
     let rollout = json!({"value": 2, "from": 1, "share": 50, "steps": [50, 100], "every": 1});
     for key in ["fixed", "a"] {

@@ -12,7 +12,6 @@ struct Shop(SingleNode);
 impl Shop {
     async fn new() -> Self {
         let shop = Shop(secured().await);
-        shop.0.wait_until_upgraded().await;
         shop.put(ENTRY, json!("Hello")).await.expect(201);
         shop
     }
@@ -373,7 +372,6 @@ async fn webhook_does_not_hide_key_named_alerts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn promotion_applies_description_and_tags() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("app/model", "base", json!("small")).await;
     let candidate = json!({"value": "large", "description": "Larger", "tags": ["costly"]});
     let oversized = merged(candidate.clone(), &json!({"description": "x".repeat(100_000)}));

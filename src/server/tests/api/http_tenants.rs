@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use llm_config_server::service::RolloutState::{Paused, Running};
-use llm_config_server::service::{RolloutScheduler, StartRolloutRequest};
+use llm_config_service::RolloutState::{Paused, Running};
+use llm_config_service::{RolloutScheduler, StartRolloutRequest};
 
 use crate::support::rollouts::target;
 use crate::support::*;
@@ -28,7 +28,6 @@ fn next(page: &Value) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_add_up_to_a_snapshot_despite_writes() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     for namespace in ["shop", "shop%2Fx", "t", "t%2Fb", "t%2Fb%2Feu", "t%2Fc", "tx", "zoo"] {
         for environment in ["base", "staging"] {
             node.create(&format!("{namespace}/k"), environment, json!(1)).await;
@@ -65,7 +64,6 @@ async fn pages_add_up_to_a_snapshot_despite_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_must_cover_all_tenants() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let secret = json!({"value": "hunter2", "secret": true});
     node.put_as(ROOT, "/api/v1/configs/t%2Fa/key", &secret).await.expect(201);
     let report = json!({"name": "n", "cluster": "c", "revision": 1});
@@ -85,7 +83,7 @@ async fn token_must_cover_all_tenants() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejection_counts_only_against_the_layers_of_its_tenant() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let leader = cluster.leader().await;
     let rollouts = ["t/a", "t/b", "shop"].map(|namespace| target(namespace, "k", "base"));
     for target in rollouts.clone() {

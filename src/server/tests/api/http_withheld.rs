@@ -8,7 +8,6 @@ const WITHHOLD: (&str, &str) = ("x-config-withhold", "true");
 /// Returns a token that can reveal `shop/own`, but not `shared/theirs`.
 async fn start() -> (SingleNode, String) {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     for (entry, secret) in [("shop/own", true), ("shared/theirs", true), ("low/theirs", false)] {
         let body = json!({"value": entry, "secret": secret});
         node.put_as(ROOT, &format!("/api/v1/configs/{entry}"), &body).await.expect(201);

@@ -44,7 +44,6 @@ async fn next_leader_finishes_the_rotation() {
     let (leaders, followers): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| node.service.replica().status().role == Role::Leader);
     let (leader, follower) = (leaders[0], followers[0]);
-    follower.wait_until_upgraded().await;
     write_secrets(leader, (0..NAMESPACES).map(|n| (format!("ns-{n:03}"), "key".into()))).await;
     let commits: u64 = leader.service.replica().readings().log_fsync.counts.iter().sum();
     assert!(commits < NAMESPACES as u64 / 2, "new keys must share commits, but needed {commits}");
@@ -73,7 +72,6 @@ async fn next_leader_finishes_the_rotation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_of_a_finished_rotation_has_no_effect() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     write_secrets(&node, [("app".into(), "key".into())].into_iter()).await;
     for (idempotency_key, version) in [("first", 2), ("first", 2), ("second", 3)] {
         assert_eq!(rotate(&node, idempotency_key).await["keys"], 1);
@@ -87,7 +85,6 @@ async fn retry_of_a_finished_rotation_has_no_effect() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_namespace_is_rotated_once_in_several_steps() {
     let node = secured_with(|options| options.rotates_keys = false).await;
-    node.wait_until_upgraded().await;
     write_secrets(&node, (0..2100).map(|n| ("app".into(), format!("key-{}", n % 30)))).await;
     for idempotency_key in ["first", "repeated"] {
         rotate(&node, idempotency_key).await;
@@ -96,24 +93,4 @@ async fn large_namespace_is_rotated_once_in_several_steps() {
     tokio::spawn(node.service.clone().run_rotation(CancellationToken::new()));
     wait_until_rotated(&node).await;
     assert_eq!(key_versions(&node), [2]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn request_replaces_all_keys_until_every_member_is_upgraded() {
-    // The third member never reports its version, so the cluster keeps the oldest format.
-    let configure = |options: &mut Options| {
-        options.security.master_key_file = Some("key".into());
-        options.rotates_keys = false;
-    };
-    let cluster = Cluster::start(2, configure).await;
-    let node = &cluster.nodes[0];
-    node.wait_until_ready().await;
-    write_secrets(node, (0..300).map(|n| (format!("ns-{n}"), "key".into()))).await;
-    assert_eq!(rotate(node, "first").await["keys"], 300);
-    assert_eq!(key_versions(node), [1, 2].repeat(300));
-    for node in &cluster.nodes {
-        tokio::spawn(node.service.clone().run_rotation(CancellationToken::new()));
-    }
-    wait_until_rotated(node).await;
-    assert_eq!(key_versions(node), [2; 300]);
 }

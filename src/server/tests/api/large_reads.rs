@@ -60,7 +60,6 @@ async fn unchanged_poll_reads_nothing_and_reports_the_current_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn flag_poll_notices_a_schema_that_changes_a_type() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("app/temperature", "base", json!(1)).await;
     let before = poll(&node, &FLAGS, "none").await;
     let schema = json!({"schema": {"type": "number"}});

@@ -8,7 +8,7 @@ use llm_config_replica::{
     Advertise, DurationSample, EngineStats, Member, PeerSample, Readings, Role, SnapshotSample,
     Stats, Status,
 };
-use llm_config_server::metrics::{CertificateSample, HealthSample, Metrics, NodeSample};
+use llm_config_service::metrics::{CertificateSample, HealthSample, Metrics, NodeSample};
 
 use crate::support::*;
 

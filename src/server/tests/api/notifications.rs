@@ -11,8 +11,8 @@ use axum::routing::post;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use llm_config_replica::{Role, wall_clock_ms};
-use llm_config_server::service::{Notifier, Webhook};
-use llm_config_server::settings::{WebhookEvents, WebhookSettings};
+use llm_config_service::settings::{WebhookEvents, WebhookSettings};
+use llm_config_service::{Notifier, Webhook};
 use parking_lot::Mutex;
 
 use crate::support::*;
@@ -88,7 +88,6 @@ fn assert_accepted_by_chat_services(message: &Value) {
 
 /// Creates a proposal and returns its path.
 async fn propose(node: &Api, reason: &str) -> String {
-    node.wait_until_upgraded().await;
     let body = json!({"comment": reason, "operations": [{"op": "set", "key": "model", "value": "private"}]});
     let created = node.post(PROPOSALS, body).await.expect(201);
     format!("{PROPOSALS}/{}", created["id"].as_str().unwrap())
@@ -158,7 +157,6 @@ async fn decisions_show_the_comment_of_the_reviewer() {
 async fn rollout_steps_show_the_typed_reason() {
     let node = single_node().await;
     let receiver = Receiver::start().await;
-    node.wait_until_upgraded().await;
     let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
     node.create("app/greeting", "base", json!("hello")).await;
     let start = json!({"value": "hi", "steps": [5, 50], "comment": "shorter"});
@@ -231,7 +229,6 @@ async fn announces_exceptions_only_if_configured_and_only_once() {
     use WebhookEvents::{Bypasses, Policies, Rollouts, Secrets};
     let node = secured().await;
     let receiver = Receiver::start().await;
-    node.wait_until_upgraded().await;
     let notifier =
         || Notifier::with_events(receiver.webhook(), &[Bypasses, Policies, Secrets, Rollouts]);
     let (mut default, mut configured) = (receiver.notifier(), notifier());
@@ -284,7 +281,6 @@ async fn announces_exceptions_only_if_configured_and_only_once() {
 async fn announces_a_large_bypass_once_for_each_protected_namespace() {
     let node = single_node().await;
     let receiver = Receiver::start().await;
-    node.wait_until_upgraded().await;
     let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Bypasses]);
     let mut writes = Vec::new();
     for (namespace, count) in [("blog", 128), ("pay", 300), ("shop", 1)] {
@@ -308,7 +304,6 @@ async fn announces_a_large_bypass_once_for_each_protected_namespace() {
 async fn announces_the_writes_that_production_serves() {
     let node = single_node().await;
     let receiver = Receiver::start().await;
-    node.wait_until_upgraded().await;
     let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
     for (key, environment) in [("a", "production"), ("a", "base"), ("b", "staging"), ("b", "base")]
     {
@@ -329,7 +324,6 @@ async fn announces_the_writes_that_production_serves() {
 async fn later_overrides_do_not_change_which_writes_are_announced() {
     let node = single_node().await;
     let receiver = Receiver::start().await;
-    node.wait_until_upgraded().await;
     let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
     for (key, env) in [("a", "base"), ("a", "production"), ("b", "production"), ("b", "base")] {
         node.create(&format!("shop/{key}"), env, json!(1)).await;
@@ -348,7 +342,6 @@ async fn protected_environments_have_their_own_event_group() {
     ] {
         let node = single_node().await;
         let receiver = Receiver::start().await;
-        node.wait_until_upgraded().await;
         node.put("/api/v1/environments/prod-eu", "").await.expect(200);
         let mut notifier = Notifier::with_events(receiver.webhook(), &[group]);
         for (entry, env) in [
@@ -373,7 +366,6 @@ async fn protected_environments_have_their_own_event_group() {
 /// Returns a node and a notifier that has started, with a backlog of 300 writes to 150 production keys.
 async fn with_backlog(receiver: &Receiver) -> (SingleNode, Notifier) {
     let node = single_node_with(|options| options.tuning.change_log_entries_max = Some(50)).await;
-    node.wait_until_upgraded().await;
     let mut notifier = busy_notifier(receiver);
     assert_eq!(receiver.collect(&mut notifier, &node, 200).await, json!([]));
     for number in 0..300 {

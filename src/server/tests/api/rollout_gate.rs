@@ -1,9 +1,9 @@
 //! Tests how client reports hold back the steps of a rollout.
 
-use llm_config_server::error::ServiceError;
-use llm_config_server::service::RolloutAction::{Abort, Advance, Pause, Promote, Resume};
-use llm_config_server::service::RolloutState::{Paused, Promoted, Running};
-use llm_config_server::service::{
+use llm_config_service::RolloutAction::{Abort, Advance, Pause, Promote, Resume};
+use llm_config_service::RolloutState::{Paused, Promoted, Running};
+use llm_config_service::error::ServiceError;
+use llm_config_service::{
     DecideRequest, ReportRequest, RolloutAnswer, RolloutScheduler, RolloutState,
     StartRolloutRequest, Target, UpdateRolloutRequest,
 };
@@ -31,10 +31,8 @@ fn client(problem: &str) -> ReportRequest {
     }
 }
 
-async fn upgraded_node() -> SingleNode {
-    let node = single_node_with(|options| options.schedules_rollouts = false).await;
-    node.wait_until_upgraded().await;
-    node
+async fn unscheduled_node() -> SingleNode {
+    single_node_with(|options| options.schedules_rollouts = false).await
 }
 
 /// Sets the stable value and starts a rollout with the steps 10%, 50% and 100%.
@@ -83,7 +81,7 @@ fn assert_conflict<T: std::fmt::Debug>(result: Result<T, ServiceError>, parts: &
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejection_reported_to_follower_pauses_before_step_is_due() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let (leader, scheduler) = (cluster.leader().await, &mut RolloutScheduler::default());
     start(leader, "greet", HOUR).await;
     leader.run_round(scheduler, Duration::ZERO).await;
@@ -96,7 +94,7 @@ async fn rejection_reported_to_follower_pauses_before_step_is_due() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_leader_pauses_instead_of_taking_due_step() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let old = cluster.leader().await;
     start(old, "greet", HOUR).await;
     old.report_now(client(PROBLEM)).await;
@@ -106,7 +104,7 @@ async fn new_leader_pauses_instead_of_taking_due_step() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn manual_steps_need_force_while_client_rejects() {
-    let node = upgraded_node().await;
+    let node = unscheduled_node().await;
     start(&node, "greet", HOUR).await;
     node.report_now(client(PROBLEM)).await;
     for action in [Advance, Promote] {
@@ -122,7 +120,7 @@ async fn manual_steps_need_force_while_client_rejects() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_counts_running_and_paused_rollouts() {
-    let (node, mut scheduler) = (upgraded_node().await, RolloutScheduler::default());
+    let (node, mut scheduler) = (unscheduled_node().await, RolloutScheduler::default());
     start(&node, "greet", HOUR).await;
     start(&node, "other", HOUR).await;
     let mut counts_after = async |action| {
@@ -138,7 +136,7 @@ async fn leader_counts_running_and_paused_rollouts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_is_rejected_until_client_accepts() {
-    let (node, scheduler) = (upgraded_node().await, &mut RolloutScheduler::default());
+    let (node, scheduler) = (unscheduled_node().await, &mut RolloutScheduler::default());
     start(&node, "greet", HOUR).await;
     node.report_now(client(PROBLEM)).await;
     node.run_round(scheduler, Duration::ZERO).await;
@@ -162,7 +160,7 @@ async fn run_rejecting_job(node: &Api) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn departed_client_pauses_once_across_leader_changes() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let first = cluster.leader().await;
     start(first, "greet", HOUR).await;
     run_rejecting_job(first).await;
@@ -184,7 +182,7 @@ async fn departed_client_pauses_once_across_leader_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn manual_pause_does_not_hide_departed_rejection() {
-    let node = upgraded_node().await;
+    let node = unscheduled_node().await;
     let update = |action| node.update_rollout(entry("greet"), action, false);
     start(&node, "greet", HOUR).await;
     update(Pause).await.unwrap();
@@ -199,7 +197,7 @@ async fn manual_pause_does_not_hide_departed_rejection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn departed_client_affects_no_other_rollout() {
-    let node = upgraded_node().await;
+    let node = unscheduled_node().await;
     for key in ["greet", "other"] {
         start(&node, key, HOUR).await;
     }
@@ -214,7 +212,7 @@ async fn departed_client_affects_no_other_rollout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn newer_report_on_another_node_withdraws_rejection() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let (leader, scheduler) = (cluster.leader().await, &mut RolloutScheduler::default());
     start(leader, "greet", HOUR).await;
     cluster.others(leader)[0].report_now(client(PROBLEM)).await;
@@ -229,7 +227,7 @@ async fn newer_report_on_another_node_withdraws_rejection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_wait_for_clients_of_stopped_node() {
     for (reports_again, expected) in [(true, (Paused, 10)), (false, (Running, 50))] {
-        let cluster = Cluster::upgraded().await;
+        let cluster = Cluster::unscheduled().await;
         let (leader, scheduler) = (cluster.leader().await, &mut RolloutScheduler::default());
         let followers = cluster.others(leader);
         start(leader, "greet", HOUR).await;
@@ -250,7 +248,7 @@ async fn steps_wait_for_clients_of_stopped_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn step_waits_until_clients_have_seen_candidate() {
-    let (node, scheduler) = (upgraded_node().await, &mut RolloutScheduler::default());
+    let (node, scheduler) = (unscheduled_node().await, &mut RolloutScheduler::default());
     node.report_now(client("")).await;
     start(&node, "greet", SECOND).await;
     node.run_round(scheduler, 2 * SECOND).await;
@@ -267,7 +265,7 @@ async fn step_waits_until_clients_have_seen_candidate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejection_of_previous_rollout_does_not_pause_next() {
-    let (node, scheduler) = (upgraded_node().await, &mut RolloutScheduler::default());
+    let (node, scheduler) = (unscheduled_node().await, &mut RolloutScheduler::default());
     start(&node, "greet", HOUR).await;
     node.report_now(client(PROBLEM)).await;
     node.update_rollout(entry("greet"), Abort, false).await.unwrap();
@@ -284,7 +282,7 @@ async fn rejection_of_previous_rollout_does_not_pause_next() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejection_pauses_other_rollout_when_its_step_is_due() {
-    let (node, scheduler) = (upgraded_node().await, &mut RolloutScheduler::default());
+    let (node, scheduler) = (unscheduled_node().await, &mut RolloutScheduler::default());
     for key in ["greet", "greeting"] {
         start(&node, key, HOUR).await;
     }
@@ -302,7 +300,7 @@ async fn rejection_pauses_other_rollout_when_its_step_is_due() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ignores_clients_that_do_not_receive_candidate() {
-    let (node, scheduler) = (upgraded_node().await, &mut RolloutScheduler::default());
+    let (node, scheduler) = (unscheduled_node().await, &mut RolloutScheduler::default());
     start(&node, "greet", HOUR).await;
     node.set_value(target("team", "greet", "base"), "\"team\"").await;
     node.set_value(target("app", "greet", "edge"), "\"edge\"").await;
@@ -324,7 +322,7 @@ async fn ignores_clients_that_do_not_receive_candidate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pause_reason_omits_name_and_problem_of_layered_client() {
-    let node = upgraded_node().await;
+    let node = unscheduled_node().await;
     start(&node, "greet", HOUR).await;
     node.report_now(ReportRequest { namespace: "acme,app".into(), ..client(PROBLEM) }).await;
     node.run_round(&mut RolloutScheduler::default(), Duration::ZERO).await;
@@ -337,7 +335,7 @@ async fn pause_reason_omits_name_and_problem_of_layered_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pause_makes_promotion_proposal_outdated() {
-    let node = upgraded_node().await;
+    let node = unscheduled_node().await;
     let propose_then = async |key, action| {
         start(&node, key, HOUR).await;
         let propose = Some("evals pass".into());

@@ -1,6 +1,6 @@
 //! Tests guarded rollouts, with reports that are spread over the nodes as a load balancer would.
 
-use llm_config_server::service::RolloutScheduler;
+use llm_config_service::RolloutScheduler;
 
 use crate::support::rollouts::HOUR;
 use crate::support::*;
@@ -24,7 +24,6 @@ impl World {
     async fn start(environment: &'static str) -> Self {
         let cluster = secured_cluster_with(|options| options.schedules_rollouts = false).await;
         let leader = cluster.leader().await;
-        leader.wait_until_upgraded().await;
         leader
             .put_as(ROOT, "/api/v1/configs/shop/model", &json!({"value": "old"}))
             .await
@@ -263,7 +262,6 @@ async fn resume_can_overrule_a_token_for_the_rest_of_the_rollout() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_client_counts_without_authentication() {
     let node = single_node_with(|options| options.schedules_rollouts = false).await;
-    node.wait_until_upgraded().await;
     node.create("shop/model", "base", json!("old")).await;
     node.post(&format!("{ROLLOUT}/start"), json!({"value": 2, "guarded": true})).await.expect(200);
     let resolved = node.get("/api/v1/resolve/shop?env=development").await.expect(200);
@@ -285,30 +283,11 @@ async fn every_client_counts_without_authentication() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn start_needs_format_9_and_a_stable_value_to_compare_with() {
-    let node = unfinalized().await;
-    node.put_as(ROOT, "/api/v1/configs/shop/model", &json!({"value": 1})).await.expect(201);
-    let start = async |body: Value| {
-        let body = merged(json!({"value": 2, "guarded": true}), &body);
-        node.post_as(ROOT, &format!("{ROLLOUT}/start"), &body).await
-    };
-    for body in [json!({}), json!({"propose": "why"})] {
-        assert_contains(&start(body).await.text(), "UPGRADE_PENDING");
-    }
-    assert_contains(&start(json!({"steps": [100]})).await.text(), "must start below 100");
-    node.get_as(ROOT, ROLLOUT).await.problem(404, "NOT_FOUND");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn pause_has_no_kind_until_format_9() {
-    let node = unfinalized().await;
-    node.put_as(ROOT, "/api/v1/configs/shop/model", &json!({"value": 1})).await.expect(201);
-    node.post_as(ROOT, &format!("{ROLLOUT}/start"), &json!({"value": 2})).await.expect(200);
-    let pause = json!({"update_rollout": {"namespace": "shop", "key": "model", "action": "pause"}});
-    node.post_as(ROOT, "/api/v1/plan", &pause).await.expect(200);
-    let paused = node.post_as(ROOT, &format!("{ROLLOUT}/pause"), &json!({})).await.expect(200);
-    assert_eq!(paused["rollout"].get("pause_kind"), None);
-    let ignoring = json!({"ignored_tokens": ["notebook"]});
-    let response = node.post_as(ROOT, &format!("{ROLLOUT}/resume"), &ignoring).await;
-    assert_contains(&response.text(), "UPGRADE_PENDING");
+async fn start_needs_a_stable_value_to_compare_with() {
+    let node = single_node().await;
+    node.create("shop/model", "base", json!(1)).await;
+    let body = json!({"value": 2, "guarded": true, "steps": [100]});
+    let response = node.post(&format!("{ROLLOUT}/start"), body).await;
+    assert_contains(&response.text(), "must start below 100");
+    node.get(ROLLOUT).await.problem(404, "NOT_FOUND");
 }

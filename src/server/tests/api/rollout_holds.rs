@@ -1,9 +1,9 @@
 //! Tests the pause for a client's prediction, which ends by itself once the prediction is withdrawn.
 
 use llm_config_proto::v1::RejectedRollout;
-use llm_config_server::service::RolloutAction::{Pause, Resume};
-use llm_config_server::service::RolloutState::{Paused, Running};
-use llm_config_server::service::{
+use llm_config_service::RolloutAction::{Pause, Resume};
+use llm_config_service::RolloutState::{Paused, Running};
+use llm_config_service::{
     ReportRequest, RolloutScheduler, RolloutState, StartRolloutRequest, Target,
 };
 
@@ -72,7 +72,6 @@ async fn assert_paused(node: &Api, cause: &str) {
 /// Returns a node whose rollout is held for the client `web`.
 async fn held() -> SingleNode {
     let node = single_node_with(|options| options.schedules_rollouts = false).await;
-    node.wait_until_upgraded().await;
     start(&node).await;
     report(&node, "web", Says::Predicted).await;
     assert_paused(&node, "client web rejects").await;
@@ -95,7 +94,7 @@ async fn hold_ends_when_every_prediction_is_withdrawn() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hold_ends_when_the_withdrawal_reaches_another_node() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let leader = cluster.leader().await;
     start(leader).await;
     report(leader, "web", Says::Predicted).await;
@@ -106,7 +105,7 @@ async fn hold_ends_when_the_withdrawal_reaches_another_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hold_ends_under_a_new_leader() {
-    let cluster = Cluster::upgraded().await;
+    let cluster = Cluster::unscheduled().await;
     let old = cluster.leader().await;
     let scheduler = &mut RolloutScheduler::default();
     start(old).await;

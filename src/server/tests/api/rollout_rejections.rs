@@ -1,16 +1,14 @@
 //! Tests reports that identify the rejected rollouts and the prompts that fail to render.
 
-use llm_config_server::service::RolloutAction::Abort;
-use llm_config_server::service::RolloutState::{Paused, Running};
-use llm_config_server::service::{RolloutScheduler, StartRolloutRequest, Target};
+use llm_config_service::RolloutAction::Abort;
+use llm_config_service::RolloutState::{Paused, Running};
+use llm_config_service::{RolloutScheduler, StartRolloutRequest, Target};
 
 use crate::support::rollouts::{HOUR, applied, target};
 use crate::support::*;
 
 async fn node() -> SingleNode {
-    let node = secured_with(|options| options.schedules_rollouts = false).await;
-    node.wait_until_upgraded().await;
-    node
+    secured_with(|options| options.schedules_rollouts = false).await
 }
 
 /// Starts a timed rollout at 1%, and returns the item with which a client would reject it.

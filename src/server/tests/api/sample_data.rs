@@ -1,8 +1,8 @@
 //! Tests for loading sample data, through the service and through the console.
 
-use llm_config_server::access::Caller;
-use llm_config_server::service::sample_data::Outcome;
-use llm_config_server::settings::SecuritySettings;
+use llm_config_service::auth::access::Caller;
+use llm_config_service::sample_data::Outcome;
+use llm_config_service::settings::SecuritySettings;
 
 use crate::support::*;
 

@@ -14,12 +14,6 @@ use crate::access::{Access, Credentials, FormerAccess, new_token};
 
 const NOW_MS: u64 = 1_000;
 
-fn node_with_format(format: u8) -> Node {
-    let mut node = Node::new();
-    node.apply(Operation::Upgrade(format));
-    node
-}
-
 fn scope(namespace: &str) -> Scope {
     Scope { namespaces: vec![Namespace::parse(namespace).unwrap()], environments: Vec::new() }
 }
@@ -45,45 +39,41 @@ fn rejected(access: &Access, token: &str) -> String {
 
 #[test]
 fn token_has_only_the_namespaces_of_its_lifetime() {
-    for format in [7, 8] {
-        let mut node = node_with_format(format);
-        node.apply(put_role("before"));
-        node.apply(put_role("first"));
-        node.apply(create_token("valid", "app"));
-        node.apply(create_token("revoked", "app"));
-        let expires_at_ms = 100;
-        node.apply(Operation::CreateToken(Token {
-            expires_at_ms,
-            ..token_with_role("expired", "app")
-        }));
-        node.apply(put_role("second"));
-        node.apply(Operation::RevokeToken("revoked".into()));
-        node.apply(Operation::DeleteRole("app".into()));
-        node.time_ms = expires_at_ms;
-        node.apply(put_role("third"));
+    let mut node = Node::new();
+    node.apply(put_role("before"));
+    node.apply(put_role("first"));
+    node.apply(create_token("valid", "app"));
+    node.apply(create_token("revoked", "app"));
+    let expires_at_ms = 100;
+    node.apply(Operation::CreateToken(Token {
+        expires_at_ms,
+        ..token_with_role("expired", "app")
+    }));
+    node.apply(put_role("second"));
+    node.apply(Operation::RevokeToken("revoked".into()));
+    node.apply(Operation::DeleteRole("app".into()));
+    node.time_ms = expires_at_ms;
+    node.apply(put_role("third"));
 
-        let caller = node.caller("valid").unwrap();
-        let check = |access: &Access| {
-            assert_eq!(rejected(access, "revoked"), "revoked: first second");
-            assert_eq!(rejected(access, "expired"), "expired: first second");
-            assert_eq!(rejected(access, "valid"), "none");
-            let denied = describe(access.former_access_of(&caller, NOW_MS));
-            assert_eq!(denied, "insufficient: first second third");
-        };
-        check(&node.access);
-        node.apply(Operation::RevokeToken("expired".into()));
-        check(&node.access);
-        if format == 8 {
-            let restarted = Node::new().access;
-            restarted.reload(&node.store);
-            check(&restarted);
-        }
-    }
+    let caller = node.caller("valid").unwrap();
+    let check = |access: &Access| {
+        assert_eq!(rejected(access, "revoked"), "revoked: first second");
+        assert_eq!(rejected(access, "expired"), "expired: first second");
+        assert_eq!(rejected(access, "valid"), "none");
+        let denied = describe(access.former_access_of(&caller, NOW_MS));
+        assert_eq!(denied, "insufficient: first second third");
+    };
+    check(&node.access);
+    node.apply(Operation::RevokeToken("expired".into()));
+    check(&node.access);
+    let restarted = Node::new().access;
+    restarted.reload(&node.store);
+    check(&restarted);
 }
 
 #[tokio::test]
 async fn revoked_token_is_recognized_by_its_hash_but_does_not_authenticate() {
-    let mut node = node_with_format(8);
+    let mut node = Node::new();
     let new = new_token().unwrap();
     node.commit(Operation::CreateToken(Token {
         credential: Credential::Hash(new.hash),
@@ -102,7 +92,7 @@ async fn revoked_token_is_recognized_by_its_hash_but_does_not_authenticate() {
 
 #[test]
 fn recognizes_certificate_of_revoked_token() {
-    let mut node = node_with_format(8);
+    let mut node = Node::new();
     let credential = Credential::Certificate("shop.example".into());
     node.apply(Operation::CreateToken(Token { credential, ..token_with_role("shop", "viewer") }));
     node.apply(Operation::RevokeToken("shop".into()));
@@ -115,7 +105,7 @@ fn recognizes_certificate_of_revoked_token() {
 
 #[test]
 fn personal_token_gains_nothing_from_a_later_grant() {
-    let mut node = node_with_format(8);
+    let mut node = Node::new();
     node.apply(put_role("first"));
     let owner = Owner::User(UserId { issuer: "https://id.example".into(), subject: "gone".into() });
     node.apply(Operation::CreateToken(Token { owner, ..token_with_role("agent", "app") }));

@@ -23,6 +23,7 @@ impl Node {
         let access = Access::new(true, None, Arc::default());
         let mut node = Self { store: MemoryStore::default(), access, time_ms: 0 };
         let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 3 };
+        node.commit(Operation::Upgrade(llm_config_domain::BASE_FORMAT));
         node.commit(Operation::BootstrapCluster(cluster));
         node
     }

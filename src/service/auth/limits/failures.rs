@@ -44,8 +44,6 @@ struct Offender {
     failed: SlidingWindow,
     limited: SlidingWindow,
     rejected: VecDeque<u64>,
-    /// The expiration time that identifies the ban for this address's last flood.
-    flood_ban_until_ms: Option<u64>,
 }
 
 /// The number of rejected credentials to remember per address. Retrying the same token does not
@@ -99,18 +97,6 @@ impl Offenses {
             offender.limited.reaches(LIMITED_MAX, slot)
         });
         should_ban.then_some(BanOrder { address, reason: BanReason::TooManyRequests })
-    }
-
-    pub(super) fn note_flood_ban(&self, address: IpAddr, until_ms: u64) {
-        self.offenders.with(&address, Offender::default, |offender| {
-            offender.flood_ban_until_ms = Some(until_ms);
-        });
-    }
-
-    pub(super) fn is_flood_ban(&self, address: IpAddr, until_ms: u64) -> bool {
-        self.offenders.with(&address, Offender::default, |offender| {
-            offender.flood_ban_until_ms == Some(until_ms)
-        })
     }
 
     fn slot(&self, now: Instant) -> u64 {

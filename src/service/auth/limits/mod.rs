@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use ipnet::IpNet;
-use llm_config_domain::Ban;
 
 use crate::metrics::Metrics;
 use crate::settings::SecuritySettings;
@@ -114,25 +113,6 @@ impl Limits {
         self.record_ban(offenses.limited(client.bucket_key(), now))
     }
 
-    /// Records the ban that is active after `order` was applied. Before format 8, a flood leaves a
-    /// ban for failed authentication unchanged, so this node has to remember the flood.
-    pub(super) fn note_ban(&self, order: BanOrder, until_ms: u64) {
-        if let Some(offenses) = &self.offenses
-            && order.reason == BanReason::TooManyRequests
-        {
-            offenses.note_flood_ban(order.address, until_ms);
-        }
-    }
-
-    /// Returns whether the client's ban also applies to valid credentials.
-    pub(super) fn is_flood_ban(&self, client: ClientAddress, ban: &Ban) -> bool {
-        if ban.reason != BanReason::FailedAuthentication.as_str() {
-            return true;
-        }
-        let Some(offenses) = &self.offenses else { return false };
-        offenses.is_flood_ban(client.bucket_key(), ban.until_ms)
-    }
-
     /// Returns the duration of an address's first ban. The state machine computes the duration of
     /// repeat bans.
     pub fn first_ban(&self) -> Duration {
@@ -219,23 +199,6 @@ mod tests {
             assert_eq!(limits.note_failure(address, guess, now), None);
         }
         assert!(limits.take_of_address(client(&limits, "198.51.100.1"), now).is_some());
-    }
-
-    #[test]
-    fn flood_makes_only_the_active_ban_strict() {
-        let (limits, _) = limits(|_| {});
-        let address = client(&limits, "192.0.2.1");
-        let order = |reason| BanOrder { address: address.bucket_key(), reason };
-        let is_flood_ban = |reason: BanReason, until_ms| {
-            let ban = Ban { reason: reason.as_str().into(), until_ms, ..Ban::default() };
-            limits.is_flood_ban(address, &ban)
-        };
-        assert!(is_flood_ban(BanReason::TooManyRequests, 5));
-        limits.note_ban(order(BanReason::FailedAuthentication), 5);
-        assert!(!is_flood_ban(BanReason::FailedAuthentication, 5));
-        limits.note_ban(order(BanReason::TooManyRequests), 5);
-        assert!(is_flood_ban(BanReason::FailedAuthentication, 5));
-        assert!(!is_flood_ban(BanReason::FailedAuthentication, 9));
     }
 
     #[test]

@@ -119,7 +119,7 @@ fn standby_takes_vote_of_stopping_or_failed_voter() {
     check("voter voter voter voter:stopping standby", Swap { old: 4, new: 5 });
     check("voter voter:stuck voter:down standby", None);
     check("voter voter voter:down standby:stopping standby:retired standby:stuck", None);
-    check("voter voter voter:stopping manual replica unfinalized", None);
+    check("voter voter voter:stopping manual replica unmarked", None);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn longer_delay_applies_only_to_failures() {
 fn evicts_only_dead_standbys() {
     check("voter voter voter standby:down:300", Remove { id: 4 });
     check("voter voter voter standby:down:299 standby:stuck:900", None);
-    check("voter voter voter manual:down:900 replica:down:900 unfinalized:down:900", None);
+    check("voter voter voter manual:down:900 replica:down:900 unmarked:down:900", None);
     let impatient = Policy { dead_voter_timeout: Duration::from_secs(1), ..POLICY };
     assert_eq!(decide(&parse("voter voter voter standby:down:9"), impatient), None);
 }

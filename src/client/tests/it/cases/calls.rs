@@ -123,7 +123,7 @@ async fn schema_call(client: &Client, method: &str, args: &mut Arguments) -> Res
 async fn rollout_call(client: &Client, method: &str, args: &mut Arguments) -> Result<Value, Error> {
     let update = |args: &mut Arguments| {
         request!(args, UpdateRolloutRequest(namespace, key)
-            [environment, id, expected_version, percent, force, comment])
+            [environment, id, expected_version, percent, force, comment, ignored_tokens])
     };
     let response = match method {
         "get_rollout" => {
@@ -143,30 +143,11 @@ async fn rollout_call(client: &Client, method: &str, args: &mut Arguments) -> Re
         "start_rollout" => {
             let alerts: Vec<_> = args.option("abort_on").unwrap_or_default();
             let request = request!(args, StartRolloutRequest(namespace, key)
-                [environment, steps, every_seconds, bake_seconds, comment, idempotency_key, propose],
+                [environment, steps, every_seconds, bake_seconds, comment, idempotency_key, propose,
+                    users, guarded],
                 value: encoded(args),
                 abort_on: alerts.into_iter().map(|labels| v1::AlertLabels { labels }).collect());
-            let users = args.option("users");
-            let has_users = users.is_some();
-            let details = v1::StartRolloutWithDetailsRequest {
-                rollout: Some(request.clone()),
-                users: users.unwrap_or_default(),
-                ..Default::default()
-            };
-            if args.flag("guarded") {
-                let request = request!(args, StartRolloutWithOptionsRequest() [],
-                    request: Some(details), guarded: true);
-                client.start_rollout_with_options(request).await?
-            } else if has_users {
-                client.start_rollout_with_details(details).await?
-            } else {
-                client.start_rollout(request).await?
-            }
-        }
-        "resume_rollout" if args.named.contains_key("ignored_tokens") => {
-            let request = request!(args, ResumeRolloutWithOptionsRequest() [ignored_tokens],
-                request: Some(update(args)));
-            client.resume_rollout_with_options(request).await?
+            client.start_rollout(request).await?
         }
         "advance_rollout" => client.advance_rollout(update(args)).await?,
         "pause_rollout" => client.pause_rollout(update(args)).await?,

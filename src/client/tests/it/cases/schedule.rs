@@ -67,11 +67,10 @@ fn report(json: &Value) -> Report {
         ..Default::default()
     };
     // The SDK adds the counts only when it sends a report.
-    let outcomes = |item: &Value| {
-        let mut rollout = v1::RolloutOutcomes::default();
-        rollout.key = unquoted(&item["key"]);
-        rollout.id = item["id"].as_u64().unwrap();
-        rollout
+    let outcomes = |item: &Value| v1::RolloutOutcomes {
+        key: unquoted(&item["key"]),
+        id: item["id"].as_u64().unwrap(),
+        ..Default::default()
     };
     let position = |item: &Value| u32::try_from(item.as_u64().unwrap()).unwrap();
     let list = |name: &str| json[name].as_array().into_iter().flatten();

@@ -77,9 +77,6 @@ pub(crate) struct Script {
     pub effects: BTreeSet<String>,
     /// The status this node reports, including its ID and the member list.
     pub status: v1::StatusResponse,
-    /// Whether responses include the cluster ID header. Version 0.2 servers only report the ID in
-    /// their status.
-    pub sends_cluster_id: bool,
     pub status_error: Option<(Code, &'static str)>,
     pub statuses: usize,
     pub reports: Vec<v1::ReportRequest>,
@@ -146,6 +143,7 @@ impl Fake {
             .add_service(SchemaServiceServer::new(fake.clone()))
             .add_service(v1::cluster_service_server::ClusterServiceServer::new(fake.clone()))
             .add_service(v1::client_service_server::ClientServiceServer::new(fake.clone()))
+            .add_service(v1::report_service_server::ReportServiceServer::new(fake.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(server);
         fake
@@ -301,7 +299,7 @@ impl Fake {
     fn respond<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
         self.script(|script| {
-            if script.sends_cluster_id {
+            if !script.status.cluster_id.is_empty() {
                 let cluster = script.status.cluster_id.parse().unwrap();
                 response.metadata_mut().insert("x-config-cluster", cluster);
             }
@@ -456,7 +454,6 @@ impl ConfigService for Fake {
         self.play(|revision| v1::GetResponse { entry: Some(entry(revision)) }).await
     }
 
-    /// Responds like an older node that doesn't support dry runs.
     async fn dry_run(
         &self,
         _: Request<v1::TxnRequest>,
@@ -593,20 +590,23 @@ impl v1::cluster_service_server::ClusterService for Fake {
 
 /// Reports are sent in the background, so they don't consume scripted replies.
 #[tonic::async_trait]
-impl v1::client_service_server::ClientService for Fake {
-    async fn report(
+impl v1::report_service_server::ReportService for Fake {
+    async fn report_status(
         &self,
-        request: Request<v1::ReportRequest>,
+        request: Request<v1::ReportStatusRequest>,
     ) -> Result<Response<v1::ReportResponse>, Status> {
         self.script(|script| {
-            script.reports.push(request.into_inner());
+            script.reports.push(request.into_inner().problems.unwrap().report.unwrap());
             if let Some(code) = script.report_error {
                 return Err(rejection(code, None));
             }
             Ok(Response::new(v1::ReportResponse { interval_ms: 600_000 }))
         })
     }
+}
 
+#[tonic::async_trait]
+impl v1::client_service_server::ClientService for Fake {
     async fn leave(
         &self,
         _: Request<v1::LeaveRequest>,

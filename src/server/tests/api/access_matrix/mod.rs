@@ -11,8 +11,8 @@ use axum::body::Body;
 use futures::StreamExt as _;
 use futures::stream;
 use http::Request;
+use llm_config_api::grpc;
 use llm_config_proto::FILE_DESCRIPTOR_SET;
-use llm_config_server::grpc;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use tower::ServiceExt as _;
@@ -174,7 +174,6 @@ fn grpc_probe(name: &str, encode: fn(&str, &str) -> Vec<u8>) -> Probe {
 macro_rules! probes {
     (|$ns:ident, $env:ident| $($name:literal: $request:ident($($field:ident: $value:expr),* $(,)?);)*) => {
         vec![$(grpc_probe($name, |$ns, $env| {
-            // Newer request types are non-exhaustive, so they have no struct literal.
             let mut request = v1::$request::default();
             $(request.$field = $value.into();)*
             request.encode_to_vec()
@@ -222,23 +221,12 @@ fn grpc_probes() -> Vec<Probe> {
         "SearchService/Search": SearchRequest(query: KEY);
         "PlanService/GetPlan": PlanRequest(intent: write(ns, env));
         "PlanService/ApplyPlan": ApplyPlanRequest(plan: message!(PlanRequest, intent: write(ns, env)));
-        "PlanService/GetPlanWithOptions":
-            GetPlanWithOptionsRequest(request: message!(PlanRequest, intent: write(ns, env)));
-        "PlanService/ApplyPlanWithOptions": ApplyPlanWithOptionsRequest(request:
-            message!(ApplyPlanRequest, plan: message!(PlanRequest, intent: write(ns, env))));
         "PlanService/ListRevisions": ListRevisionsRequest(namespace: ns, environment: env, limit: 1_u32);
         "RolloutService/ListRollouts": ListRolloutsRequest(namespace: ns, environment: env);
         "RolloutService/ListRolloutsWithInherited": ListRolloutsRequest(namespace: ns, environment: env);
         "RolloutService/GetRollout": GetRolloutRequest(namespace: ns, environment: env, key: KEY);
         "RolloutService/StartRollout":
             StartRolloutRequest(namespace: ns, environment: env, key: KEY, value: "1");
-        "RolloutService/StartRolloutWithDetails": StartRolloutWithDetailsRequest(rollout:
-            message!(StartRolloutRequest, namespace: ns, environment: env, key: KEY, value: "1"));
-        "RolloutService/StartRolloutWithOptions": StartRolloutWithOptionsRequest(request:
-            message!(StartRolloutWithDetailsRequest, rollout:
-                message!(StartRolloutRequest, namespace: ns, environment: env, key: KEY, value: "1")));
-        "RolloutService/ResumeRolloutWithOptions": ResumeRolloutWithOptionsRequest(request:
-            message!(UpdateRolloutRequest, namespace: ns, environment: env, key: KEY, id: UNKNOWN));
         "RolloutService/AdvanceRollout":
             UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
         "RolloutService/PauseRollout":
@@ -271,8 +259,6 @@ fn grpc_probes() -> Vec<Probe> {
         "ReportService/ReportStatus": ReportStatusRequest(problems: message!(ReportProblemsRequest,
             report: message!(ReportRequest, namespace: ns, environment: env, id: "77")));
         "ClientService/Leave": LeaveRequest(id: "77");
-        "ClientService/LeaveWithOptions":
-            LeaveWithOptionsRequest(request: v1::LeaveRequest { id: "77".into() });
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
         "TenantService/ListTenantEntries":
             ListTenantEntriesRequest(namespace: format!("{ns}/*,{ns}"), environment: env);
@@ -298,15 +284,10 @@ fn grpc_probes() -> Vec<Probe> {
         "OffSiteBackupService/GetOffSiteBackups": GetOffSiteBackupsRequest();
         "OffSiteBackupService/UploadBackup": UploadBackupRequest();
         "BackupCopyService/GetBackupState": GetBackupStateRequest();
-        "BackupCopyService/StreamBackup": CreateBackupRequest();
+        "BackupService/Create confirmed": CreateBackupRequest(will_confirm: true);
         "BackupCopyService/ConfirmBackup": ConfirmBackupRequest();
-        "IdentityService/CreateWorkloadBinding":
-            CreateWorkloadBindingRequest(binding: v1::CreateBindingRequest {
-                name: "job".into(),
-                workload: Some("job".into()),
-                roles: vec!["viewer".into()],
-                ..Default::default()
-            });
+        "IdentityService/CreateBinding workload":
+            CreateBindingRequest(name: "job", workload: "job".to_owned(), roles: ["viewer".into()]);
         "IdentityService/CreateBinding":
             CreateBindingRequest(name: "created", group: "g".to_owned(), roles: ["viewer".into()]);
         "IdentityService/PutBinding":
@@ -320,18 +301,17 @@ fn grpc_probes() -> Vec<Probe> {
         "IdentityService/BlockUser": BlockUserRequest(user: "unknown");
         "IdentityService/DeleteUser": DeleteUserRequest(user: "unknown");
         "IdentityService/UnblockUser": UnblockUserRequest(user: "unknown");
-        "IdentityService/CreateServiceToken": CreateTokenRequest(name: "created", roles: ["viewer".into()]);
+        "SecurityService/CreateToken service":
+            CreateTokenRequest(name: "created", roles: ["viewer".into()], service: true);
         "IdentityService/GetLoginUrl without a token": GetLoginUrlRequest();
         "IdentityService/Logout without a token": LogoutRequest();
         "SecurityService/CreateToken": CreateTokenRequest(name: "created", roles: ["viewer".into()]);
-        "SecurityService/CreateSubjectToken": CreateSubjectTokenRequest(subject: "ada",
-            token: message!(CreateTokenRequest, name: "ada", roles: ["viewer".into()]));
-        "SecurityService/ListTokenPage": NamePageRequest();
+        "SecurityService/ListTokens page": ListTokensRequest(limit: 1_u32);
         "SecurityService/ListTokens": ListTokensRequest();
         "SecurityService/RevokeToken": RevokeTokenRequest(id: "unknown");
         "SecurityService/PutRole": PutRoleRequest(role: role());
         "SecurityService/GetRole": GetRoleRequest(name: "viewer");
-        "SecurityService/ListRolePage": NamePageRequest();
+        "SecurityService/ListRoles page": ListRolesRequest(limit: 1_u32);
         "SecurityService/ListRoles": ListRolesRequest();
         "SecurityService/DeleteRole": DeleteRoleRequest(name: "unknown");
         "SecurityService/WhoAmI": WhoAmIRequest();
@@ -374,7 +354,7 @@ fn role() -> v1::Role {
 /// Returns all routes and RPCs that require a probe.
 fn endpoints() -> BTreeSet<String> {
     let (mut endpoints, mut public_routes) = (BTreeSet::new(), Vec::new());
-    for (route, item) in llm_config_server::http::document().paths.paths {
+    for (route, item) in llm_config_api::http::document().paths.paths {
         let methods = [
             ("GET", item.get),
             ("PUT", item.put),
@@ -411,7 +391,6 @@ struct Server {
 impl Server {
     async fn start() -> Self {
         let node = secured().await;
-        node.wait_until_upgraded().await;
         let (grpc, _) = grpc::gateway(&node.service);
         Server { node, grpc }
     }

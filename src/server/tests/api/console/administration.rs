@@ -35,7 +35,6 @@ async fn edits_role_and_shows_effective_scope() {
 #[tokio::test(flavor = "multi_thread")]
 async fn weakening_a_policy_needs_a_reason() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let admin = User::signed_in(&node, ROOT).await;
     let is_writable = async || {
         node.put_as(ROOT, GREETING, &json!({"value": 1, "env": "production"}))
@@ -119,7 +118,6 @@ async fn points_out_permissions_that_fall_short() {
 #[tokio::test(flavor = "multi_thread")]
 async fn application_token_reads_one_environment_and_shares_its_role() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     for (key, env) in [("inherited", "base"), ("other", "staging")] {
         let body = json!({"value": "hidden", "secret": true, "env": env});
         node.put_as(ROOT, &format!("/api/v1/configs/app/{key}"), &body).await.expect(201);
@@ -152,7 +150,6 @@ async fn application_token_reads_one_environment_and_shares_its_role() {
 #[tokio::test(flavor = "multi_thread")]
 async fn application_token_needs_the_permissions_that_it_grants() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let grants = json!([
         {"actions": ["auth", "read"]},
         {"actions": ["reveal"], "environments": ["production"]},

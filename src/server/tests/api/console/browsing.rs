@@ -5,7 +5,6 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn namespace_opens_on_all_environments() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     let set = |n: usize| {
         let env = ["base", "staging", "production"][n % 3];
@@ -40,7 +39,6 @@ async fn resolves_layers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn adds_an_environment_and_hides_it_until_it_is_used() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     let page = user.open("/console/environments").await;
     assert_contains(

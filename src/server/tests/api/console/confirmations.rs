@@ -5,7 +5,6 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn only_steps_that_reach_all_production_users_need_confirmation() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.create("app/greeting", "base", json!("hello")).await;
     let rollout = json!({"value": "hi", "from": 0, "share": 5, "steps": [5, 50, 100]});
@@ -59,7 +58,6 @@ async fn rolling_back_a_new_override_restores_the_inherited_value() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rollback_respects_policies_and_concurrent_writes() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let admin = User::signed_in(&node, ROOT).await;
     let put = async |value: u32| node.put_as(ROOT, GREETING, &json!({"value": value})).await;
     let path = "/console/rollback/app/greeting?version=1";
@@ -86,7 +84,6 @@ async fn rollback_respects_policies_and_concurrent_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_a_protected_entry_offers_bypass_or_explains_why_not() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     node.put_as(ROOT, GREETING, &json!({"value": 1})).await.expect(201);
     node.put_as(ROOT, "/api/v1/policies/app?env=production", &json!({"approvals": 1}))
         .await
@@ -110,7 +107,6 @@ async fn removing_a_protected_entry_offers_bypass_or_explains_why_not() {
 #[tokio::test(flavor = "multi_thread")]
 async fn custom_environment_needs_confirmation_once_it_is_protected() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.put("/api/v1/environments/prod-eu", "").await.expect(200);
     node.create("app/greeting", "base", json!("hello")).await;

@@ -30,7 +30,6 @@ async fn editor_offers_to_save_a_credential_as_a_secret() {
 #[tokio::test(flavor = "multi_thread")]
 async fn secret_editor_warns_about_an_earlier_secret() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let admin = User::signed_in(&node, ROOT).await;
     for (secret, is_earlier) in [("sk-leaked", false), ("sk-rotated", false), ("sk-leaked", true)] {
         let editor = admin.open(&format!("{EDITOR}?kind=secret")).await;
@@ -54,7 +53,6 @@ async fn secret_type_applies_to_an_existing_plaintext_entry() {
 #[tokio::test(flavor = "multi_thread")]
 async fn plaintext_editor_rejects_a_blank_override_of_a_secret() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let admin = User::signed_in(&node, ROOT).await;
     let page = admin.open(&format!("{EDITOR}?env=production&kind=text")).await;
     node.put_as(ROOT, API_KEY, &json!({"value": CREDENTIAL, "secret": true})).await.expect(201);
@@ -80,7 +78,6 @@ async fn marks_drafts_with_credentials_as_sensitive() {
 #[tokio::test(flavor = "multi_thread")]
 async fn summaries_mask_credentials() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.put(API_KEY, json!({"value": CREDENTIAL})).await.expect(201);
     let client = json!({"value": {"host": "db1", "password": "planted"}});
@@ -107,7 +104,6 @@ async fn validation_warns_about_plaintext_credentials() {
 #[tokio::test(flavor = "multi_thread")]
 async fn editor_proposes_a_secret_in_a_protected_environment() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     node.put_as(ROOT, "/api/v1/policies/app?env=production", &json!({})).await.expect(204);
     let editor = User::signed_in(&node, &node.make_token("editor", json!({})).await.1).await;
     let page = editor.open(&format!("{EDITOR}?kind=secret")).await;
@@ -135,7 +131,6 @@ async fn previews_mask_embedded_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn version_list_hides_former_secrets_and_labels_erased_values() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let admin = User::signed_in(&node, ROOT).await;
     let path = "/api/v1/configs/app/word";
     for (value, secret, status) in

@@ -17,7 +17,6 @@ async fn changes_only_the_line_endings() {
 #[tokio::test(flavor = "multi_thread")]
 async fn imports_a_dotenv_file_and_encrypts_its_credentials() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let user = User::signed_in(&node, ROOT).await;
     let form = user.open("/console/import/app?env=production").await;
     let import = async |document: &str| {
@@ -45,7 +44,6 @@ async fn imports_a_dotenv_file_and_encrypts_its_credentials() {
 #[tokio::test(flavor = "multi_thread")]
 async fn import_encrypts_a_stored_credential_and_never_blanks_it() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let path = "/api/v1/configs/app/OPENAI_API_KEY";
     node.put_as(ROOT, path, &json!({"value": "sk-example-1"})).await.expect(201);
     let user = User::signed_in(&node, ROOT).await;
@@ -76,7 +74,6 @@ async fn history_lists_what_one_environment_served() {
     assert_eq!(page.matches(" → ").count(), 2, "{page}");
     assert!(page.contains("Revert revision 2") && !page.contains("tone"));
 
-    node.wait_until_upgraded().await;
     node.post_as(ROOT, "/api/v1/rollouts/app/limit/start", &json!({"value": 5})).await;
     node.post_as(ROOT, "/api/v1/rollouts/app/limit/abort", &json!({})).await;
     let page = user.open("/console/history/app?env=base").await;
@@ -86,7 +83,6 @@ async fn history_lists_what_one_environment_served() {
 #[tokio::test(flavor = "multi_thread")]
 async fn history_links_a_promoted_value_to_its_source() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let body = json!({"value": 1, "env": "staging"});
     node.put_as(ROOT, "/api/v1/configs/app/k", &body).await.expect(201);
     let plan = json!({"promote": {"namespace": "app", "from": "staging", "to": "production"}});

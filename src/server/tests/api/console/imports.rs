@@ -25,12 +25,6 @@ impl User<'_> {
     }
 }
 
-async fn upgraded() -> SingleNode {
-    let node = secured().await;
-    node.wait_until_upgraded().await;
-    node
-}
-
 async fn resolved(node: &SingleNode, path: &str) -> Value {
     node.get_as(ROOT, &format!("/api/v1/resolve/{path}")).await.expect(200)["values"].take()
 }
@@ -48,7 +42,7 @@ fn without_file(page: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn imports_each_format_like_the_cli() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     let prompt = |text, variables| json!({"messages": [{"role": "user", "content": text}], "variables": variables});
     let model = json!([{"litellm_params": {"model": "openai/gpt-4o", "api_key": "os.environ/MODEL_CHAT_API_KEY"}}]);
@@ -108,7 +102,7 @@ async fn imports_each_format_like_the_cli() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn asks_for_the_namespace_in_an_empty_cluster() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     let form = user.open("/console/import").await;
     let input = [("namespace", "my app"), ("env", "staging"), ("document", "tone: warm")];
@@ -121,7 +115,7 @@ async fn asks_for_the_namespace_in_an_empty_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_bad_files_without_showing_their_values() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     let mut bomb = "a0: &a0 [SECRET, x, x, x, x, x, x, x, x, x]\n".to_owned();
     for level in 1..12 {
@@ -160,7 +154,7 @@ async fn rejects_bad_files_without_showing_their_values() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replace_deletes_only_what_the_format_can_contain() {
-    let node = upgraded().await;
+    let node = secured().await;
     for key in ["limit", "model%2Fold", "prompt%2Fidea", "prompt%2Fold", "rollout%2Fregions"] {
         put(&node, key, json!({"value": "x"})).await;
     }
@@ -185,7 +179,7 @@ async fn replace_deletes_only_what_the_format_can_contain() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_lowers_the_percentage_of_a_rollout() {
-    let node = upgraded().await;
+    let node = secured().await;
     put(&node, "limit", json!({"value": 1})).await;
     put(&node, "rollout%2Flimit", json!({"value": {"value": 2, "from": 1, "share": 20}})).await;
     let user = User::signed_in(&node, ROOT).await;
@@ -207,7 +201,7 @@ async fn only_lowers_the_percentage_of_a_rollout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypts_the_credentials_that_an_earlier_import_left_in_plaintext() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     let fields = [("format", "litellm"), ("document", LITELLM), ("plaintext", "1")];
     let review = user.review_import("app", &fields).await;
@@ -227,7 +221,7 @@ async fn encrypts_the_credentials_that_an_earlier_import_left_in_plaintext() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn review_warns_about_a_replaced_hotfix_and_a_hidden_value() {
-    let node = upgraded().await;
+    let node = secured().await;
     node.put_as(ROOT, "/api/v1/policies/app?env=production", &json!({"approvals": 1}))
         .await
         .expect(204);

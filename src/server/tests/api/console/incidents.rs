@@ -1,6 +1,6 @@
 //! Tests the list of an environment's changes in all namespaces, and the pages that revert them.
 
-use llm_config_server::service::StartRolloutRequest;
+use llm_config_service::StartRolloutRequest;
 
 use super::*;
 use crate::support::rollouts::target;
@@ -30,7 +30,6 @@ async fn limit(node: &Api, namespace: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_all_namespaces_newest_first_with_any_page_size() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     set_limits(&node, &[("bank", "base", 1), ("gone", "production", 1), ("shop", "production", 1)])
         .await;
     set_limits(&node, &[("shop", "base", 2), ("bank", "staging", 2)]).await;
@@ -106,7 +105,6 @@ async fn reverts_each_namespace_that_changed_since_a_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revert_to_a_duration_is_pinned_and_follows_the_approval_policy() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let user = User::signed_in(&node, ROOT).await;
     set_limits(&node, &[("shop", "production", 1)]).await;
     let policy = "/api/v1/policies/shop?env=production";
@@ -168,7 +166,6 @@ async fn edit_in_right_to_left_text_keeps_its_direction() {
 #[tokio::test(flavor = "multi_thread")]
 async fn overview_reports_an_overdue_guarded_step() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     node.create("app/greeting", "base", json!("hello")).await;
     let request = StartRolloutRequest {
         target: target("app", "greeting", "base"),

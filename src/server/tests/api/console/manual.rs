@@ -79,21 +79,15 @@ async fn links_from_the_console_and_between_pages_resolve() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_of_earlier_releases_redirect_to_their_sections() {
+async fn pointer_pages_redirect_to_their_sections() {
     let node = single_node().await;
     let user = User::anonymous(&node);
-    let decisions = "access audit backups clients full-disks membership node-identity openraft \
-                     reads retries schemas secrets storage";
-    let operations = "daily-tasks monitoring runbooks/health-checks \
-                      runbooks/performance-troubleshooting upgrade-0.3";
-    for (directory, names) in [("decisions", decisions), ("operations", operations)] {
-        for name in names.split(' ') {
-            let url = format!("{MANUAL}/{directory}/{name}");
-            let response = user.send(Method::GET, &url, "").await;
-            assert_eq!(response.status, 303, "{url}");
-            let (path, anchor) = response.header("location").split_once('#').unwrap();
-            let page = user.open(path).await;
-            assert!(page.contains(&format!(" id=\"{anchor}\"")), "{url}: heading not found");
-        }
+    for name in ["monitoring", "runbooks/health-checks", "runbooks/performance-troubleshooting"] {
+        let url = format!("{MANUAL}/operations/{name}");
+        let response = user.send(Method::GET, &url, "").await;
+        assert_eq!(response.status, 303, "{url}");
+        let (path, anchor) = response.header("location").split_once('#').unwrap();
+        let page = user.open(path).await;
+        assert!(page.contains(&format!(" id=\"{anchor}\"")), "{url}: heading not found");
     }
 }

@@ -169,7 +169,6 @@ const ROLLOUT_PAGE: &str = "/console/rollout/app/greeting";
 async fn node_with_rollout() -> SingleNode {
     // A pause by the scheduler would outdate the page that a test has opened.
     let node = single_node_with(|options| options.schedules_rollouts = false).await;
-    node.wait_until_upgraded().await;
     node.put(GREETING, json!({"value": "hello"})).await.expect(201);
     node.post(&format!("{ROLLOUT}/start"), json!({"value": "hi"})).await.expect(200);
     node
@@ -298,7 +297,6 @@ async fn shows_edit_conflicts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn starts_and_promotes_rollout() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.put("/api/v1/configs/app/greeting", r#"{"value": "hello"}"#).await.expect(201);
     let begin = async |steps| {
@@ -418,25 +416,21 @@ async fn promoting_rejected_candidate_requires_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accepts_rollout_forms_from_older_nodes() {
+async fn accepts_rollout_forms_that_request_no_confirmation() {
     let node = node_with_rollout().await;
     let user = User::anonymous(&node);
-    for (path, form, status) in [
-        (ROLLOUT_PAGE, "do=advance&version=1&once=a", 303),
-        (ROLLOUT_PAGE, "do=promote&version=1&once=b", 409),
-        (ROLLOUT_PAGE, "do=abort&version=1&once=c", 303),
-        ("/console/edit/app/greeting", "do=save&for=share&version=1&whole-json=7", 303),
-        (ROLLOUT_PAGE, "do=promote&version=4&once=d", 303),
-    ] {
-        assert_eq!(user.send(Method::POST, path, form).await.status, status, "{form}");
-    }
+    let submit = async |form: &str| user.send(Method::POST, ROLLOUT_PAGE, form).await.status;
+    assert_eq!(submit("do=advance&version=1&once=a").await, 303);
+    assert_eq!(submit("do=promote&version=1&once=b").await, 409);
+    assert_eq!(submit("do=abort&version=1&once=c").await, 303);
+    node.post(&format!("{ROLLOUT}/start"), json!({"value": 7})).await.expect(200);
+    assert_eq!(submit("do=promote&version=4&once=d").await, 303);
     assert_eq!(value(&node, GREETING).await, 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rollout_buttons_follow_permissions() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     node.put_as(ROOT, GREETING, &json!({"value": "hello"})).await.expect(201);
     node.post_as(ROOT, &format!("{ROLLOUT}/start"), &json!({"value": "hi"})).await.expect(200);
     let mut user = User::anonymous(&node);
@@ -466,7 +460,6 @@ async fn rollout_buttons_follow_permissions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn proposal_describes_rollout_plan() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.put(GREETING, json!({"value": "hello"})).await.expect(201);
     let review = user.review(&user.open("/console/edit/app/greeting").await, &[]).await;
@@ -496,7 +489,6 @@ async fn proposal_describes_rollout_plan() {
 #[tokio::test(flavor = "multi_thread")]
 async fn paginates_rollouts_and_proposals() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     let namespaces: Vec<_> = (0..101).map(|n| format!("app-{n:03}")).collect();
     let write_all = async |namespaces: &[String], operation: Value| {
@@ -733,7 +725,6 @@ async fn pages_enforce_permissions() {
         ("rollout/app/text?env=base", "do=abort", WRITE_BASE),
         ("edit/app/text?env=base", "do=save&version=3&whole-text=%3Cscript%3E", WRITE_BASE),
         ("difference/app/text?env=base", "version=1", WRITE_BASE),
-        ("compare/app?from=base", "entry=base+1+2+text", WRITE_BASE),
         ("delete/app/text?env=base", "comment=x", WRITE_BASE),
     ] {
         // Run the admin last, because the admin's request succeeds and modifies the entry.
@@ -916,7 +907,6 @@ async fn diffs_first_override_against_inherited_value() {
 #[tokio::test(flavor = "multi_thread")]
 async fn proposal_approval_workflow() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     let mut users = Vec::new();
     for (name, action) in [("ada", "propose"), ("ben", "approve")] {
         let role = json!({"grants": [{"actions": ["read", action]}]});
@@ -974,9 +964,8 @@ async fn proposal_approval_workflow() {
 
     let rollout = json!({"value": {"value": "Hi.", "from": 2, "share": 5, "steps": [5, 50]}});
     node.put_as(ROOT, "/api/v1/configs/app/rollout%2Fgreet", &rollout).await.expect(201);
-    // Pages rendered by older nodes use a different form value to propose an abort.
-    let legacy_form = "do=propose-abortion&version=1&comment=legacy";
-    let response = ada.send(Method::POST, "/console/rollout/app/greet", legacy_form).await;
+    let form = "do=propose-abort&version=1&comment=enough";
+    let response = ada.send(Method::POST, "/console/rollout/app/greet", form).await;
     let page = ben.open(response.header("location")).await;
     assert_contains(&page, "5% of users stop receiving its candidate value");
     ben.press(&page, "do=decline", &[]).await;

@@ -1,7 +1,7 @@
 //! Tests which rollouts the overview shows, and how many it reads to find them.
 
-use llm_config_server::service::RolloutAction::{Abort, Pause, Resume};
-use llm_config_server::service::{StartRolloutRequest, Target};
+use llm_config_service::RolloutAction::{Abort, Pause, Resume};
+use llm_config_service::{StartRolloutRequest, Target};
 
 use super::*;
 use crate::support::rollouts::target;
@@ -18,7 +18,6 @@ async fn start(node: &Api, app: usize, every_seconds: Option<u64>) {
 }
 
 async fn start_timed(node: &Api, apps: std::ops::Range<usize>) {
-    node.wait_until_upgraded().await;
     for app in apps {
         start(node, app, Some(3_600)).await;
     }
@@ -96,7 +95,6 @@ async fn counts_only_readable_rollouts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn guards_rollout_by_default_and_compares_the_variants() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.create("app/greeting", "base", json!("hello")).await;
     let page = user.open("/console/edit/app/greeting").await;

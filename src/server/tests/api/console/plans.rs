@@ -37,7 +37,6 @@ async fn reverts_exactly_the_plan_that_was_shown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn production_reviewer_approves_a_revert_in_base() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     for limit in [100, 0] {
         node.put_as(ROOT, GREETING, &json!({"value": limit})).await;
     }
@@ -103,7 +102,6 @@ async fn resuming_over_a_hotfix_requires_confirmation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rotates_a_protected_secret_and_hides_its_earlier_plaintext() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     for secret in [false, true] {
         node.put_as(ROOT, GREETING, &json!({"value": "sk-planted", "secret": secret})).await;
     }
@@ -133,7 +131,6 @@ async fn rollback_of_a_first_version_aborts_its_rollout() {
 #[tokio::test(flavor = "multi_thread")]
 async fn imports_an_export_through_a_plan() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     for (key, body) in [
         ("limit", json!({"value": 1, "description": "kept"})),
         ("old", json!({"value": 1})),
@@ -172,7 +169,6 @@ async fn imports_an_export_through_a_plan() {
 #[tokio::test(flavor = "multi_thread")]
 async fn second_rollback_needs_a_confirmation() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     for greeting in ["good", "bad"] {
         node.put(GREETING, json!({"value": greeting})).await;

@@ -12,7 +12,6 @@ fn with_prefix(options: &mut Options) {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_link_and_form_includes_the_prefix() {
     let node = secured_with(with_prefix).await;
-    node.wait_until_upgraded().await;
     node.put_as(ROOT, GREETING, &json!({"value": "hello"})).await.expect(201);
     node.post_as(ROOT, &format!("{ROLLOUT}/start"), &json!({"value": "hi"})).await.expect(200);
     let user = User { node: &node, cookie: format!("__Secure-llm-config={ROOT}") };

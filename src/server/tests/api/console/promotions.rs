@@ -14,12 +14,6 @@ async fn set(node: &SingleNode, env: &str, text: &str) {
     assert!(response.status.is_success(), "{}", response.text());
 }
 
-async fn upgraded() -> SingleNode {
-    let node = secured().await;
-    node.wait_until_upgraded().await;
-    node
-}
-
 async fn user_with<'n>(node: &'n SingleNode, role: &str) -> User<'n> {
     User::signed_in(node, &node.make_token(role, json!({})).await.1).await
 }
@@ -32,7 +26,7 @@ async fn hotfix(admin: &User<'_>, editor: &str, text: &str) {
 
 /// Starts a node whose protected production has a hotfix that staging doesn't have.
 async fn node_with_hotfix() -> SingleNode {
-    let node = upgraded().await;
+    let node = secured().await;
     set(&node, "base", "Hi").await;
     protect_production(&node).await;
     hotfix(&User::signed_in(&node, ROOT).await, EDITOR, "Hi, no refunds").await;
@@ -111,7 +105,7 @@ async fn rollout_of_a_promotion_needs_accepted_conflicts_and_keeps_its_input() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rollout_of_a_promotion_starts_only_with_the_reviewed_value() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     set(&node, "base", "Hi").await;
     set(&node, "staging", "Hello").await;
@@ -128,7 +122,7 @@ async fn rollout_of_a_promotion_starts_only_with_the_reviewed_value() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn guard_is_applied_or_reported() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     set(&node, "base", "Hi").await;
     let review = user.review(&user.open(EDITOR).await, &[("whole-text", "Hello")]).await;
@@ -140,7 +134,7 @@ async fn guard_is_applied_or_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unrenderable_prompt_is_a_conflict_for_its_author_and_reviewer() {
-    let node = upgraded().await;
+    let node = secured().await;
     let (author, reviewer) = (user_with(&node, "editor").await, User::signed_in(&node, ROOT).await);
     set(&node, "staging", "Hi").await;
     let editor = author.open("/console/edit/app/prompt%2Fa?env=staging").await;
@@ -174,7 +168,7 @@ async fn unrenderable_prompt_is_a_conflict_for_its_author_and_reviewer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unrenderable_candidate_needs_a_confirmation_in_any_environment() {
-    let node = upgraded().await;
+    let node = secured().await;
     set(&node, "staging", "Hi").await;
     let start = "/api/v1/rollouts/app/prompt%2Fa/start?env=staging";
     node.post_as(ROOT, start, &json!({"value": TYPO})).await.expect(200);
@@ -205,7 +199,7 @@ async fn author_and_reviewer_see_a_replaced_hotfix_and_a_hidden_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn secret_form_shows_a_replaced_hotfix_and_a_hidden_write() {
-    let node = upgraded().await;
+    let node = secured().await;
     let admin = User::signed_in(&node, ROOT).await;
     node.put_as(ROOT, GREETING, &json!({"value": "old", "secret": true})).await.expect(201);
     protect_production(&node).await;
@@ -226,7 +220,7 @@ async fn secret_form_shows_a_replaced_hotfix_and_a_hidden_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_first_override_in_production_has_a_warning() {
-    let node = upgraded().await;
+    let node = secured().await;
     let user = User::signed_in(&node, ROOT).await;
     set(&node, "base", "Hi").await;
     for (env, has_warning) in [("staging", false), ("production", true)] {

@@ -31,7 +31,6 @@ async fn infers_variables_and_warns_about_new_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn declares_variables_for_schemas_from_older_releases() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.put("/api/v1/schemas/app/prompt%2Fa", json!({"schema": {"x-prompt": true}}))
         .await

@@ -10,7 +10,6 @@ fn long_prompt(days: u32) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_and_counts_follow_inheritance() {
     let node = single_node().await;
-    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.create("app/prompt%2Fkept", "base", json!("gpt-4o")).await;
     let replaced = json!({"value": "gpt-4o", "description": "legacy"});
@@ -44,7 +43,6 @@ async fn filters_and_counts_follow_inheritance() {
 #[tokio::test(flavor = "multi_thread")]
 async fn inherited_entries_require_permission_to_resolve() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
     node.put_as(ROOT, "/api/v1/configs/app/prompt%2Fa", &json!({"value": "hi"})).await.expect(201);
     for environment in ["base", "production"] {
         let role = json!({"grants": [{"actions": ["read"], "environments": [environment]}]});

@@ -10,7 +10,7 @@ async fn hidden(user: &User<'_>, intent: &Value) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_has_one_notice_for_the_keys_that_production_overrides() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"a": 1, "b": 1, "same": 1, "trial": 1})).await;
     root.write("production", json!({"a": 2, "b": 2, "same": 3})).await;
@@ -34,7 +34,7 @@ async fn plan_has_one_notice_for_the_keys_that_production_overrides() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotation_rollback_and_rollout_in_base_have_the_notice() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     for environment in ["base", "production"] {
         root.put("key", environment, secret("sk-1")).await.expect(201);
@@ -57,7 +57,7 @@ async fn rotation_rollback_and_rollout_in_base_have_the_notice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn edge_is_unused_until_it_has_an_entry() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let unused =
         async |env| root.plan(&write(env, json!({"k": 1}))).await["unused_environments"].take();

@@ -20,7 +20,7 @@ fn overrides(plan: &Value) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_plan_warns_with_the_text_of_the_promotions_conflict() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let before = with_hotfix(&node, "production", json!(4)).await;
     let conflict = root.plan(&promotion()).await;
@@ -57,7 +57,7 @@ async fn every_plan_warns_with_the_text_of_the_promotions_conflict() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hotfix_that_staging_adopted_is_routine_but_still_has_a_warning() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     with_hotfix(&node, "production", json!(4)).await;
     root.write("staging", json!({"k": 4})).await;
@@ -79,7 +79,7 @@ async fn hotfix_that_staging_adopted_is_routine_but_still_has_a_warning() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hotfix_in_base_matters_only_to_writes_that_reach_production() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     with_hotfix(&node, "base", json!(4)).await;
     root.write("staging", json!({"k": 5})).await;
@@ -93,7 +93,7 @@ async fn hotfix_in_base_matters_only_to_writes_that_reach_production() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deletion_is_a_hotfix_too() {
-    let node = finalized().await;
+    let node = secured().await;
     with_hotfix(&node, "production", Value::Null).await;
     let plan = admin(&node).plan(&write("production", json!({"k": 3}))).await;
     assert_contains(&overrides(&plan)[0], "was deleted from production by");
@@ -101,7 +101,7 @@ async fn deletion_is_a_hotfix_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_way_to_bring_back_a_deleted_key_has_a_warning() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"in-base": 1, "inherited": 0})).await;
     root.write("production", json!({"own": 1, "inherited": 1})).await;
@@ -130,7 +130,7 @@ async fn every_way_to_bring_back_a_deleted_key_has_a_warning() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conflict_with_a_rollout_does_not_hide_a_hotfix() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"k": 1})).await;
     root.write("production", json!({"k": 2})).await;
@@ -146,7 +146,7 @@ async fn conflict_with_a_rollout_does_not_hide_a_hotfix() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_hotfix_of_a_key_has_one_notice() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     with_hotfix(&node, "production", Value::Null).await;
     root.bypass(&write("base", json!({"k": 4}))).await;

@@ -22,12 +22,6 @@ fn admin(node: &Api) -> User<'_> {
     User(node, ROOT.into())
 }
 
-async fn finalized() -> SingleNode {
-    let node = secured().await;
-    node.wait_until_upgraded().await;
-    node
-}
-
 impl<'a> User<'a> {
     /// Creates a token. `actions` and `environments` are separated by spaces.
     async fn new(node: &'a Api, name: &str, actions: &str, environments: &str) -> Self {
@@ -160,7 +154,7 @@ fn notices(plan: &Value, kind: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_shows_only_what_the_caller_can_read() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"k": 1})).await;
     root.write("development", json!({"k": 2})).await;
@@ -186,7 +180,7 @@ async fn plan_shows_only_what_the_caller_can_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fingerprint_ignores_a_rollout_that_the_caller_can_neither_read_nor_abort() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let staging = User::new(&node, "stan", "read rollback", "base staging").await;
     root.write("base", json!({"k": 1})).await;
@@ -199,7 +193,7 @@ async fn fingerprint_ignores_a_rollout_that_the_caller_can_neither_read_nor_abor
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_fails_if_the_plan_changed_and_replays_a_retry() {
-    let node = finalized().await;
+    let node = secured().await;
     let (root, intent) = (admin(&node), write("production", json!({"k": null})));
     root.write("production", json!({"k": 1})).await;
     let seen = json!({"fingerprint": root.plan(&intent).await["fingerprint"]});
@@ -220,7 +214,7 @@ async fn apply_fails_if_the_plan_changed_and_replays_a_retry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_ships_inherited_values_but_no_secrets() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"model": "new", "same": 1})).await;
     root.write("staging", json!({"key": "placeholder"})).await;
@@ -248,7 +242,7 @@ async fn promotion_ships_inherited_values_but_no_secrets() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn import_supersedes_only_its_authors_overlapping_imports() {
-    let node = finalized().await;
+    let node = secured().await;
     let (root, ci) = (admin(&node), User::new(&node, "ci", "read propose", "base").await);
     let import = |values: Value, keys: Value| json!({"write": {"operations": operations("base", &values), "import_scope": {"namespace": "team", "keys": keys}}});
     let added = import(json!({"new": 1}), json!(["limit", "new"]));
@@ -265,7 +259,7 @@ async fn import_supersedes_only_its_authors_overlapping_imports() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_warns_when_more_users_need_a_new_variable() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let prompt = |text: &str| json!({"messages": [{"role": "user", "content": text}]});
     let added = async |intent: Value| {

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reviewer_sees_the_notices_of_a_promotion() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("staging", json!({"aborted": "a", "canary": "a", "deleted": "a", "routine": "a"}))
         .await;
@@ -38,7 +38,7 @@ async fn reviewer_sees_the_notices_of_a_promotion() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn approved_undo_withdraws_a_value_only_for_those_who_can_read_it() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"k": 1})).await;
     root.write("production", json!({"k": 2})).await;
@@ -56,7 +56,7 @@ async fn approved_undo_withdraws_a_value_only_for_those_who_can_read_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_to_base_cannot_guess_a_value_that_production_withdrew() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("production", json!({"k": 2})).await;
     root.apply(&undo("k"), json!({})).await.expect(200);
@@ -71,7 +71,7 @@ async fn promotion_to_base_cannot_guess_a_value_that_production_withdrew() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_of_a_default_and_its_override_adds_no_override() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"k": 1})).await;
     let sets = ["production", "base"].map(|env| operations(env, &json!({"k": 2}))[0].take());
@@ -83,7 +83,7 @@ async fn revert_of_a_default_and_its_override_adds_no_override() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_warns_about_a_new_type_and_what_a_prompt_loses() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let chat = |text: &str| json!({"messages": [{"role": "user", "content": text}]});
     let with_model = merged(chat("Hi"), &json!({"model": "m"}));
@@ -103,7 +103,7 @@ async fn plan_warns_about_a_new_type_and_what_a_prompt_loses() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_predicts_whether_a_proposal_fits() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let values = |length| Value::from_iter((0..300).map(|n| (format!("k{n}"), "x".repeat(length))));
     root.write("production", values(1)).await;
@@ -124,8 +124,8 @@ async fn plan_predicts_whether_a_proposal_fits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secret_rules_apply_before_finalization() {
-    let node = unfinalized().await;
+async fn secrets_are_protected_from_undo_and_compared_on_import() {
+    let node = secured().await;
     let root = admin(&node);
     root.put("key", "production", secret("leaked")).await.expect(201);
     root.put("key", "production", secret("new")).await.expect(200);
@@ -133,7 +133,7 @@ async fn secret_rules_apply_before_finalization() {
     let mut import = write("production", json!({"key": "new"}));
     import["write"]["import"] = json!({});
     assert_eq!(root.apply(&import, json!({})).await.expect(200)["plan"]["unchanged"], 1);
-    assert_contains(&root.get("audit?type=secret.reveal").await.to_string(), "1 secrets compared");
+    assert_contains(&root.get("audit?type=secret.compare").await.to_string(), "1 secrets compared");
 
     let applied = root.apply(&write("production", json!({"key": ""})), json!({})).await.expect(200);
     assert_eq!(topics(&applied["plan"]), ["warning empty key"]);
@@ -141,7 +141,7 @@ async fn secret_rules_apply_before_finalization() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plaintext_warns_if_a_readable_environment_has_a_secret_with_that_key() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let staging = User::new(&node, "stan", "read write", "base staging").await;
     root.put("gateway", "production", secret("old")).await.expect(201);
@@ -159,7 +159,7 @@ async fn plaintext_warns_if_a_readable_environment_has_a_secret_with_that_key() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applied_proposal_keeps_the_version_numbers_of_its_review() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("production", json!({"changed": "a", "recreated": "a"})).await;
     root.write("production", json!({"recreated": null})).await;

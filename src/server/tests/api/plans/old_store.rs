@@ -5,13 +5,11 @@ use llm_config_domain::{Action, Grant, Namespace, Permissions, Scope, query, sea
 use super::*;
 
 async fn start(history_limit: u64) -> SingleNode {
-    let node = secured_with(|options| {
+    secured_with(|options| {
         options.history_limit = history_limit;
         options.tuning.change_log_entries_max = Some(100);
     })
-    .await;
-    node.wait_until_upgraded().await;
-    node
+    .await
 }
 
 /// Writes to another namespace until all earlier changes have left the change log.

@@ -10,7 +10,7 @@ fn promotion(options: &Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_supersedes_only_its_authors_overlapping_promotions() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let ci = User::new(&node, "ci", "read propose", "base development staging production").await;
     root.write("base", json!({"k": 1, "other": 1})).await;
@@ -42,7 +42,7 @@ async fn promotion_supersedes_only_its_authors_overlapping_promotions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reviewer_who_can_read_the_source_sees_what_changed_there() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let outsider = User::new(&node, "outsider", "read approve", "base production").await;
     root.write("staging", json!({"pruned": 1})).await;

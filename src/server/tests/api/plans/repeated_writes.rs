@@ -15,7 +15,7 @@ async fn roll_back(user: &User<'_>) -> TestResponse {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_skips_repeats_and_withdraws_the_value() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     set_each(&root, &[1, 2, 2, 2]).await;
     roll_back(&root).await.expect(200);
@@ -28,7 +28,7 @@ async fn rollback_skips_repeats_and_withdraws_the_value() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_undoes_a_repeated_first_override() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"k": 1})).await;
     set_each(&root, &[2, 2]).await;
@@ -39,7 +39,7 @@ async fn rollback_undoes_a_repeated_first_override() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_description_is_not_a_repeat() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     set_each(&root, &[1, 2]).await;
     root.put("k", "production", json!({"value": 2, "description": "d"})).await.expect(200);
@@ -49,7 +49,7 @@ async fn new_description_is_not_a_repeat() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_of_a_repeated_secret_needs_the_version() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     for (value, status) in [("old", 201), ("new", 200), ("new", 200)] {
         root.put("k", "production", secret(value)).await.expect(status);
@@ -60,7 +60,6 @@ async fn rollback_of_a_repeated_secret_needs_the_version() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_fails_if_only_repeats_are_retained() {
     let node = secured_with(|options| options.history_limit = 2).await;
-    node.wait_until_upgraded().await;
     let root = admin(&node);
     set_each(&root, &[1, 2, 2]).await;
     assert_contains(detail(&roll_back(&root).await.expect(404)), "no longer retained");
@@ -72,7 +71,7 @@ async fn rollback_fails_if_only_repeats_are_retained() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_does_not_count_a_repeat_as_a_later_edit() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     set_each(&root, &[1]).await;
     let first = root.write("production", json!({"k": 2})).await;
@@ -83,7 +82,7 @@ async fn revert_does_not_count_a_repeat_as_a_later_edit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeat_by_another_writer_is_not_a_retry() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let pipeline = User::new(&node, "pipeline", "read write", "production").await;
     let cases = [
@@ -105,7 +104,7 @@ async fn repeat_by_another_writer_is_not_a_retry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollback_keeps_an_override_that_another_writer_repeated() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.write("base", json!({"k": 1})).await;
     set_each(&root, &[2]).await;

@@ -14,7 +14,7 @@ fn rollback(version: u64) -> Value {
     json!({"rollback": {"namespace": "team", "key": "key", "version": version}})
 }
 
-/// Returns the actors of the records about secrets, whose type depends on the format.
+/// Returns the actors of the records about secrets.
 async fn secret_readers(node: &Api) -> Vec<Value> {
     let records = admin(node).get("audit?namespace=team&key=key").await["items"].take();
     let records = records.as_array().unwrap().iter();
@@ -25,47 +25,45 @@ async fn secret_readers(node: &Api) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn caller_without_reveal_restores_a_secret_without_validation() {
-    for node in &[finalized().await, unfinalized().await] {
-        let root = admin(node);
-        let editor = User::new(node, "ed", EDITOR, ALL).await;
-        root.put("key", "base", secret("sk-first")).await.expect(201);
-        let rotation = root.put("key", "base", secret("sk-second")).await.expect(200);
+    let node = &secured().await;
+    let root = admin(node);
+    let editor = User::new(node, "ed", EDITOR, ALL).await;
+    root.put("key", "base", secret("sk-first")).await.expect(201);
+    let rotation = root.put("key", "base", secret("sk-second")).await.expect(200);
 
-        let mut plans = Vec::new();
-        for pattern in ["^sk-f", "^sk-x"] {
-            put_schema(&editor, json!({"pattern": pattern})).await;
-            plans.push(editor.plan(&rollback(1)).await["notices"].take());
-        }
-        assert_eq!(plans[0], plans[1]);
-        assert_contains(&plans[0].to_string(), "is not checked against its schema");
-
-        let revert = json!({"revert": {"revision": rotation["revision"]}});
-        editor.apply(&revert, json!({})).await.expect(200);
-        editor.post("configs/team/key/rollback/1", json!({})).await.expect(200);
-        assert_eq!(secret_readers(node).await, [""; 0]);
-        assert_eq!(root.served("base").await, json!({"key": "sk-first"}));
+    let mut plans = Vec::new();
+    for pattern in ["^sk-f", "^sk-x"] {
+        put_schema(&editor, json!({"pattern": pattern})).await;
+        plans.push(editor.plan(&rollback(1)).await["notices"].take());
     }
+    assert_eq!(plans[0], plans[1]);
+    assert_contains(&plans[0].to_string(), "is not checked against its schema");
+
+    let revert = json!({"revert": {"revision": rotation["revision"]}});
+    editor.apply(&revert, json!({})).await.expect(200);
+    editor.post("configs/team/key/rollback/1", json!({})).await.expect(200);
+    assert_eq!(secret_readers(node).await, [""; 0]);
+    assert_eq!(root.served("base").await, json!({"key": "sk-first"}));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn validating_a_restored_secret_is_audited() {
-    for node in &[finalized().await, unfinalized().await] {
-        let root = admin(node);
-        root.put("key", "base", secret("sk-first")).await.expect(201);
-        root.post("configs/team/key/rollback/1", json!({})).await.expect(200);
-        assert_eq!(secret_readers(node).await, [""; 0], "the key has no schema");
+    let node = &secured().await;
+    let root = admin(node);
+    root.put("key", "base", secret("sk-first")).await.expect(201);
+    root.post("configs/team/key/rollback/1", json!({})).await.expect(200);
+    assert_eq!(secret_readers(node).await, [""; 0], "the key has no schema");
 
-        put_schema(&root, json!({"pattern": "^sk-x"})).await;
-        assert_eq!(notices(&root.plan(&rollback(1)).await, "error"), json!(["key"]));
-        root.apply(&rollback(1), json!({})).await.problem(422, "SCHEMA_VIOLATION");
-        assert_eq!(secret_readers(node).await, ["bootstrap"; 2]);
-    }
+    put_schema(&root, json!({"pattern": "^sk-x"})).await;
+    assert_eq!(notices(&root.plan(&rollback(1)).await, "error"), json!(["key"]));
+    root.apply(&rollback(1), json!({})).await.problem(422, "SCHEMA_VIOLATION");
+    assert_eq!(secret_readers(node).await, ["bootstrap"; 2]);
 }
 
 /// With a reference, the result depends on other entries, which an editor can change at any time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposed_secret_is_only_validated_when_it_is_proposed() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let editor = User::new(&node, "ed", EDITOR, ALL).await;
     put_schema(&root, json!({"x-entry": "allowed/"})).await;

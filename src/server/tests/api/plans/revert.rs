@@ -12,7 +12,7 @@ fn revert_to(revision: &Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_undoes_a_revision_but_no_later_edit() {
-    let node = finalized().await;
+    let node = secured().await;
     let (root, on_call) =
         (admin(&node), User::new(&node, "on-call", "read rollback delete", "base").await);
     root.put("key", "base", secret("first")).await.expect(201);
@@ -37,7 +37,7 @@ async fn revert_undoes_a_revision_but_no_later_edit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_to_a_point_changes_only_that_environment() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let point = root.write("base", json!({"a": 1, "b": 1, "c": 1})).await;
     root.write("base", json!({"a": 2, "new": 2})).await;
@@ -56,7 +56,6 @@ async fn revert_to_a_point_changes_only_that_environment() {
 async fn revert_fails_without_the_history() {
     for later in [[json!(2), json!(3)], [json!(2), Value::Null]] {
         let node = secured_with(|options| options.history_limit = 2).await;
-        node.wait_until_upgraded().await;
         let root = admin(&node);
         let point = root.write("base", json!({"k": 1})).await;
         for value in later {
@@ -73,7 +72,7 @@ async fn revert_fails_without_the_history() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_lists_what_the_environment_served() {
-    let node = finalized().await;
+    let node = secured().await;
     let (root, reader) = (admin(&node), User::new(&node, "reader", "read", "production").await);
     let since = root.write("base", json!({"k": 100})).await;
     let inherited = root.write("base", json!({"k": 0})).await;
@@ -96,7 +95,7 @@ async fn history_lists_what_the_environment_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_selects_keys_with_their_rollouts() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let point = root.write("production", json!({"a": 1, "b": 1})).await;
     let bad = root.write("production", json!({"a": 2, "b": 2})).await;
@@ -125,7 +124,7 @@ async fn rotate_and_break(root: &User<'_>, env: &str) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_to_a_point_skips_a_rotated_secret() {
     for env in ["production", "base"] {
-        let node = finalized().await;
+        let node = secured().await;
         let root = admin(&node);
         let intent = rotate_and_break(&root, env).await;
         let plan = root.plan(&intent).await;
@@ -143,7 +142,7 @@ async fn revert_to_a_point_skips_a_rotated_secret() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_force_restores_a_rotated_secret() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let intent = rotate_and_break(&root, "production").await;
     let mut restoring = intent.clone();
@@ -156,7 +155,7 @@ async fn only_force_restores_a_rotated_secret() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_secret_is_restored_unless_it_was_rotated() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     root.put("kept", "production", secret("valid")).await.expect(201);
     let intent = rotate_and_break(&root, "production").await;
@@ -171,7 +170,7 @@ async fn deleted_secret_is_restored_unless_it_was_rotated() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposed_revert_tells_reviewers_about_a_skipped_secret() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let intent = rotate_and_break(&root, "production").await;
     let id = root.propose(&intent).await;

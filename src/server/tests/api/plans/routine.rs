@@ -32,7 +32,7 @@ const HISTORIES: [(&str, bool); 21] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replacement_is_routine_if_staging_has_served_the_value_since_and_kept_it() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     for (index, (history, is_routine)) in HISTORIES.into_iter().enumerate() {
         let key = format!("k{index}");
@@ -49,7 +49,7 @@ async fn replacement_is_routine_if_staging_has_served_the_value_since_and_kept_i
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fix_that_was_copied_to_base_is_routine_once_staging_inherits_it() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     replay(&root, "k", &promotion(), "staging 5; production 1; base 1; base 2").await;
     assert_eq!(topics(&root.plan(&promotion()).await), ["conflict override k"]);
@@ -59,7 +59,7 @@ async fn fix_that_was_copied_to_base_is_routine_once_staging_inherits_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn canary_in_base_counts_from_its_start() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     replay(&root, "k", &promotion(), "base 0; staging 1").await;
     root.post("rollouts/team/k/start", json!({"value": 1, "steps": [50]})).await.expect(200);

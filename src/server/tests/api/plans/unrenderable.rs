@@ -8,7 +8,7 @@ fn chat(text: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_of_a_prompt_that_cannot_render_is_a_conflict() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let [good, bad] = ["Hi {{name}}", "Hi {{name}}, I am {{agent name}}."];
     root.write("base", json!({"prompt/chat": chat(good), "prompt/text": good})).await;
@@ -37,7 +37,7 @@ async fn promotion_of_a_prompt_that_cannot_render_is_a_conflict() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn templates_in_other_languages_are_promoted_without_a_conflict() {
-    let node = finalized().await;
+    let node = secured().await;
     let root = admin(&node);
     let jinja = "{% if vip %}Dear {{ name }}{% endif %}";
     for text in [jinja, "{{ name | upper }}", "{{#each items}}{{this}}{{/each}}", "Hi {{name}}"] {

@@ -1,6 +1,6 @@
 //! Generates `errors.md` from the error code table.
 
-use llm_config_server::codes::CODES;
+use llm_config_service::error::codes::CODES;
 
 use super::{check_page, table};
 

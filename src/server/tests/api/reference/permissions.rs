@@ -126,7 +126,7 @@ fn page_is_up_to_date() {
 /// These lists are typed by hand because their crates cannot depend on the domain crate.
 #[test]
 fn openapi_proto_and_help_list_every_permission() {
-    let document = serde_json::to_value(llm_config_server::http::document()).unwrap();
+    let document = serde_json::to_value(llm_config_api::http::document()).unwrap();
     let openapi = |schema: &str| {
         let actions = &document["components"]["schemas"][schema]["properties"]["actions"];
         actions["description"].as_str().unwrap().to_owned()

@@ -90,7 +90,7 @@ fn variable(name: &str, default: u64) -> u64 {
 async fn aborted_or_rejected_value_needs_explicit_action() {
     let first = variable("LLM_CONFIG_ROLLOUT_SEED", 1);
     let end = first + variable("LLM_CONFIG_ROLLOUT_SEEDS", 2);
-    let mut cluster = Cluster::upgraded().await;
+    let mut cluster = Cluster::unscheduled().await;
     let mut missing = BTreeSet::from(Situation::ALL);
     for seed in first..end + EXTRA_SEEDS_MAX {
         if seed >= end && missing.is_empty() {

@@ -34,6 +34,8 @@ pub enum Pause {
     OwnChange,
     InheritedChange,
     Restore,
+    /// A direct write repeated a rollout that has ended.
+    Repeated,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -49,7 +51,7 @@ pub struct Rollout {
 /// A rollout that a client received and rejected, as its entry and ID.
 type Rejection = (Site, u64);
 
-/// The entries of one environment, as the CLI of release 9e52a908 exports them.
+/// The entries of one environment, including the entries of its rollouts.
 #[derive(Debug, Clone)]
 pub struct Export {
     pub values: Vec<(Site, ValueId)>,

@@ -1,6 +1,6 @@
 //! Generates random operations, with a bias toward those that affect a rollout.
 
-use llm_config_server::service::RolloutAction;
+use llm_config_service::RolloutAction;
 
 use super::model::{CLIENTS, KEYS, Model, Place, Site, ValueId};
 
@@ -17,7 +17,7 @@ pub enum Operation {
         action: RolloutAction,
         force: bool,
     },
-    /// Advances, promotes or aborts a rollout by writing its entry, as released programs do.
+    /// Advances, promotes or aborts a rollout by writing its entry.
     Write {
         site: Site,
         action: RolloutAction,

@@ -76,7 +76,6 @@ async fn flood_during_authentication_ban_blocks_valid_tokens() {
         options.security.limit_exempt = vec!["127.0.0.0/8".parse().unwrap()];
     });
     let node = node.await;
-    node.wait_until_upgraded().await;
     let (_, token) = node.make_token("viewer", json!({})).await;
     identify(&node, "guess").await.problem(401, "UNAUTHENTICATED");
     identify(&node, &token).await.expect(200);

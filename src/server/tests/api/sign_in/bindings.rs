@@ -1,9 +1,12 @@
 //! Tests role bindings and blocks.
 
+use llm_config_proto::v1::security_service_client::SecurityServiceClient;
+
 use super::*;
+use crate::support::grpc::{Code, channel, v1};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn splits_string_claim_only_for_scopes_or_known_roles() {
+async fn splits_string_claim_only_for_scopes() {
     let issuer = Issuer::start(ClientAuth::Basic).await;
     for claim in ["groups", "scope", "scp"] {
         let jwt = Some(JwtSettings {
@@ -13,9 +16,10 @@ async fn splits_string_claim_only_for_scopes_or_known_roles() {
         });
         let node = secured_with(|options| options.security.jwt = jwt).await;
         node.wait_until_token_accepted(ROOT).await;
+        bind(&node, "admins", "admin", json!({"group": "admin"})).await;
         for (value, is_admin) in [
             (json!("admin"), true),
-            (json!("viewer admin"), true),
+            (json!("viewer admin"), claim != "groups"),
             (json!(["Helpdesk", "admin"]), true),
             (json!(["Helpdesk admin"]), false),
             (json!("Helpdesk admin"), claim != "groups"),
@@ -29,28 +33,39 @@ async fn splits_string_claim_only_for_scopes_or_known_roles() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn role_groups_can_be_off_from_the_start() {
-    let issuer = Issuer::start(ClientAuth::Basic).await;
-    let jwt = Some(JwtSettings {
-        audience: Some("console".to_owned()),
-        has_role_groups: false,
-        ..JwtSettings::of_issuer(issuer.url.clone())
-    });
-    let node = secured_with(|options| options.security.jwt = jwt).await;
-    node.wait_until_token_accepted(ROOT).await;
-    node.wait_until_upgraded().await;
-    let token = issuer.token(&json!({"roles": ["admin"]}));
-    assert_eq!(role_of(&node, &token).await, "none");
-    bind(&node, "team", "editor", json!({"group": "admin"})).await;
-    assert_eq!(role_of(&node, &token).await, "editor");
+async fn group_named_admin_grants_nothing_until_it_is_bound() {
+    let (issuer, node) = start_unbound().await;
+    node.put_as(ROOT, ENTRY, &json!({"value": "hunter2", "secret": true})).await.expect(201);
+    let token = issuer.token(&json!({"groups": ["admin"]}));
+    let reveal = || node.call_port("GET", &format!("{ENTRY}?reveal=true"), &token, None);
+    let list_tokens = async || {
+        let mut request = tonic::Request::new(v1::ListTokensRequest::default());
+        request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
+        SecurityServiceClient::new(channel(node.grpc_address).await).list_tokens(request).await
+    };
+
+    let denied = reveal();
+    assert_eq!(denied.status, 401, "{}", denied.body);
+    contains_all(&denied.body, &["has no role", "binding create"]);
+    assert_eq!(list_tokens().await.unwrap_err().code(), Code::Unauthenticated);
+    let sign_in = Browser::default().sign_in(&node, &issuer, json!({"groups": ["admin"]})).await;
+    assert_sign_in_page(&sign_in, 401, "has no role");
+
+    // The binding selects the role, whatever the group's name is.
+    bind(&node, "readers", "viewer", json!({"group": "admin"})).await;
+    assert_eq!(reveal().status, 403);
+    assert_eq!(list_tokens().await.unwrap_err().code(), Code::PermissionDenied);
+
+    bind(&node, "admins", "admin", json!({"group": "admin"})).await;
+    assert_contains(&reveal().body, "hunter2");
+    list_tokens().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bindings_replace_name_matching_permanently() {
-    let (issuer, node) = start().await;
+async fn group_binding_matches_the_whole_name() {
+    let (issuer, node) = start_unbound().await;
     let role =
         async |groups: Value| role_of(&node, &issuer.token(&json!({"groups": groups}))).await;
-    assert_eq!(role(json!(["admin"])).await, "admin");
     for group in
         ["Platform Team", "/platform", "acme:platform", "team@example.com", "Helpdesk admin"]
     {
@@ -63,13 +78,11 @@ async fn bindings_replace_name_matching_permanently() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn first_binding_does_not_lock_out_its_creator() {
-    let (issuer, node) = start().await;
+async fn administrator_cannot_lock_themselves_out() {
+    let (issuer, node) = start_unbound().await;
+    bind(&node, "own", "admin", json!({"group": "admin"})).await;
     let ada = session(&node, &issuer, json!({"groups": ["admin"]})).await;
     let others = json!({"name": "others", "group": "Others", "roles": ["viewer"]});
-    node.post_as(&ada, BINDINGS, &others).await.problem(409, "ACCESS_AT_RISK");
-    let own = json!({"name": "own", "group": "admin", "roles": ["admin"]});
-    assert_contains(&node.post_as(&ada, BINDINGS, &own).await.text(), "no longer grant");
     node.post_as(&ada, BINDINGS, &others).await.expect(201);
     assert_contains(
         &node.post_as(&ada, BLOCK, &json!({"user": "u-1"})).await.text(),
@@ -81,7 +94,7 @@ async fn first_binding_does_not_lock_out_its_creator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn email_binding_is_pinned_to_first_user() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     bind(&node, "ada", "editor", json!({"user": "Ada@example.com"})).await;
     for (claims, role) in [
         (json!({"sub": "u-2", "email_verified": false}), "none"),
@@ -102,7 +115,7 @@ async fn email_binding_is_pinned_to_first_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_bindings_and_escalation() {
-    let (_issuer, node) = start().await;
+    let (_issuer, node) = start_unbound().await;
     bind(&node, "taken", "viewer", json!({"group": "other"})).await;
     let valid = json!({"name": "new", "group": "g", "roles": ["viewer"]});
     for fields in [
@@ -129,7 +142,7 @@ async fn rejects_invalid_bindings_and_escalation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn losing_access_closes_watches_and_voids_approvals() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     let ada = issuer.token(&json!({"groups": ["Team"]}));
     for cause in ["delete", "expire", "block"] {
         let proposal = propose(&node, ROOT).await;
@@ -159,10 +172,8 @@ async fn same_subject_of_another_issuer_is_another_caller() {
     })
     .await;
     node.wait_until_token_accepted(ROOT).await;
-    node.wait_until_upgraded().await;
     let job = ci.token(&json!({"aud": "api", "groups": ["admin"]}));
-    let body = json!({"name": "ada", "roles": ["admin"], "subject": "ada@example.com"});
-    node.post_as(ROOT, TOKENS, &body).await.expect(201);
+    store_token(&node, subject_token("admin")).await;
     bind(&node, "ada", "admin", json!({"user": "u-1"})).await;
     node.get_as(&job, "/api/v1/cluster").await.problem(401, "UNAUTHENTICATED");
     bind(&node, "deploy", "viewer", json!({"workload": "u-1", "issuer": "ci"})).await;
@@ -176,7 +187,7 @@ async fn same_subject_of_another_issuer_is_another_caller() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn production_scope_reads_inherited_values() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     let scope = json!({"environments": ["production"]});
     bind(&node, "app", "admin", merged(json!({"workload": "u-1"}), &scope)).await;
     node.put_as(ROOT, ENTRY, &json!({"value": "inherited", "secret": true})).await.expect(201);
@@ -193,7 +204,7 @@ async fn production_scope_reads_inherited_values() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn console_edits_binding() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     let ada = issuer.token(&json!({"groups": ["team"]}));
     let (mut root, path) = (Browser::with_session(ROOT), "/console/access");
     root.send(
@@ -229,7 +240,7 @@ async fn console_edits_binding() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn console_manages_bindings_and_blocks() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     let ada = issuer.token(&json!({"groups": ["Platform Team"]}));
     let mut browser = Browser::with_session(ROOT);
     for (form, shown, role) in [

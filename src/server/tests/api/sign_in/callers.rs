@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn service_account_never_counts_as_a_reviewer() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     bind(&node, "team", "editor", json!({"group": "editor"})).await;
     bind(&node, "bot", "editor", json!({"user": "u-2"})).await;
     let proposal = propose(&node, ROOT).await;
@@ -20,6 +20,9 @@ async fn service_account_never_counts_as_a_reviewer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn person_with_two_subjects_counts_once() {
     let (issuer, node) = start().await;
+    // A token without a name claim only counts as a person if it has a user binding.
+    let binding = json!({"kind": "user", "subject": "Ada@example.com", "roles": ["editor"]});
+    node.put_as(ROOT, &format!("{BINDINGS}/ada"), &binding).await.expect(201);
     let signed_in = session(&node, &issuer, json!({})).await;
     let access_token = issuer.token(&json!({"sub": "Ada@example.com", "email": null}));
     let own = propose(&node, &access_token).await;
@@ -53,7 +56,7 @@ const REPOSITORY: &str = "repo:acme@1/shop@2:ref:refs/heads/main";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workflows_with_one_subject_are_distinct_callers() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     for name in ["evals", "sync"] {
         let fields = json!({"workload": REPOSITORY, "claims": {"job.file": name}});
         assert!(
@@ -73,7 +76,7 @@ async fn workflows_with_one_subject_are_distinct_callers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn second_binding_cannot_silently_rename_a_required_check() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     bind(&node, "evals", "editor", json!({"workload": REPOSITORY})).await;
     let policy = json!({"approvals": 1, "checks": ["evals"]});
     assert!(

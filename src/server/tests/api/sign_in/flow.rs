@@ -249,7 +249,7 @@ async fn rotated_client_secret_needs_no_restart() {
     std::fs::write(&file, "expired").unwrap();
     let jwt = Some(settings(&issuer.url, Some(file.path().to_owned())));
     let node = secured_with(|options| options.security.jwt = jwt).await;
-    node.wait_until_upgraded().await;
+    bind(&node, "team", "editor", json!({"group": "editor"})).await;
     assert_eq!(Browser::default().sign_in(&node, &issuer, json!({})).await.status, 503);
     for content in [SECRET, ""] {
         std::fs::write(&file, content).unwrap();

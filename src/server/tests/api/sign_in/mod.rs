@@ -8,6 +8,7 @@ mod issuer;
 mod offboarding;
 mod owners;
 mod providers;
+mod put_binding;
 mod sessions;
 mod subject_tokens;
 mod suspension;
@@ -18,8 +19,10 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use llm_config_server::peer::PeerAddress;
-use llm_config_server::settings::{JwtSettings, SignInSettings};
+use llm_config_domain::identity::Owner;
+use llm_config_domain::{Command, Credential, Operation, Scope, Token};
+use llm_config_service::auth::peer::PeerAddress;
+use llm_config_service::settings::{JwtSettings, SignInSettings};
 use sha2::{Digest as _, Sha256};
 
 use crate::support::*;
@@ -60,7 +63,7 @@ fn settings(issuer: &str, secret_file: Option<std::path::PathBuf>) -> JwtSetting
     }
 }
 
-async fn node_with(issuer: &str, secret: &str, ban_failures: u32) -> SingleNode {
+async fn unbound_node(issuer: &str, secret: &str, ban_failures: u32) -> SingleNode {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, format!("{secret}\n")).unwrap();
     let jwt = Some(settings(issuer, (!secret.is_empty()).then(|| file.path().to_owned())));
@@ -70,14 +73,65 @@ async fn node_with(issuer: &str, secret: &str, ban_failures: u32) -> SingleNode 
     });
     let node = node.await;
     node.wait_until_token_accepted(ROOT).await;
-    node.wait_until_upgraded().await;
     node
 }
 
+/// Starts a node that binds the groups `admin`, `editor` and `viewer` to the roles with those names.
+async fn node_with(issuer: &str, secret: &str, ban_failures: u32) -> SingleNode {
+    let node = unbound_node(issuer, secret, ban_failures).await;
+    for role in ["admin", "editor", "viewer"] {
+        bind(&node, &format!("{role}s"), role, json!({"group": role})).await;
+    }
+    node
+}
+
+/// Starts an issuer and a node with the bindings of [`node_with`].
 async fn start() -> (Arc<Issuer>, SingleNode) {
     let issuer = Issuer::start(ClientAuth::Basic).await;
     let node = node_with(&issuer.url, SECRET, 0).await;
     (issuer, node)
+}
+
+/// Starts an issuer and a node that has never had a binding.
+async fn start_unbound() -> (Arc<Issuer>, SingleNode) {
+    let issuer = Issuer::start(ClientAuth::Basic).await;
+    let node = unbound_node(&issuer.url, SECRET, 0).await;
+    (issuer, node)
+}
+
+/// Commits an operation without the service, to store a record that the APIs can't create.
+async fn store(node: &Api, operation: Operation) {
+    let command = Command::new("test", operation);
+    let applied = node.service.replica().propose(command, node.service.deadline(None)).await;
+    applied.unwrap().result.unwrap();
+}
+
+/// Returns a subject token for Ada that isn't pinned to a user yet.
+fn subject_token(role: &str) -> Token {
+    Token {
+        id: "subject-token".into(),
+        name: "ada".into(),
+        prefix: String::new(),
+        credential: Credential::Subject("ada@example.com".into()),
+        roles: vec![role.into()],
+        scope: Scope::default(),
+        created_at_ms: 0,
+        created_by: String::new(),
+        expires_at_ms: 0,
+        owner: Owner::Unowned,
+        inherits: false,
+    }
+}
+
+/// Stores a token, and returns its item in the token list.
+async fn store_token(node: &Api, token: Token) -> Value {
+    let id = token.id.clone();
+    store(node, Operation::CreateToken(token)).await;
+    wait_for("the token to be listed", async || {
+        let list = node.get_as(ROOT, TOKENS).await.expect(200);
+        list["items"].as_array().unwrap().iter().find(|item| item["id"] == id).cloned()
+    })
+    .await
 }
 
 #[derive(Default)]

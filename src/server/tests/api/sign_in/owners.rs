@@ -21,7 +21,7 @@ async fn users_manage_only_their_own_tokens() {
     for (creator, fields, status) in [
         (&ada, json!({"roles": ["admin"]}), 403),
         (&ada, json!({"service": true}), 403),
-        (&ada, json!({"subject": "ben"}), 403),
+        (&ada, json!({"subject": "ben"}), 400),
         (&ada, json!({"certificate": "ben"}), 403),
         (&ada, json!({"expires_in_seconds": 31 * 86_400}), 400),
         (&agent, json!({}), 403),
@@ -75,7 +75,7 @@ async fn personal_token_follows_its_owner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offboarding_an_administrator_does_not_silently_stop_applications() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     bind(&node, "ada", "admin", json!({"user": "u-1"})).await;
     let ada = session(&node, &issuer, json!({})).await;
     let personal = create_token(&node, &ada, json!({"name": "checkout"})).await;
@@ -135,17 +135,17 @@ async fn unowned_token_is_the_person_with_its_name_or_mailbox() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn provisioning_job_without_binding_creates_unowned_tokens() {
-    let (issuer, node) = start().await;
-    let job = issuer.token(&json!({"groups": ["admin"]}));
-    let app = create_token(&node, &job, json!({"name": "app"})).await;
-    bind(&node, "others", "viewer", json!({"group": "Others"})).await;
+async fn provisioning_job_with_a_subject_token_creates_unowned_tokens() {
+    let (issuer, node) = start_unbound().await;
+    store_token(&node, subject_token("admin")).await;
+    let app = create_token(&node, &issuer.token(&json!({})), json!({"name": "app"})).await;
+    node.post_as(ROOT, BLOCK, &json!({"user": "u-1"})).await.expect(200);
     assert_eq!(node.get_as(&app, WHOAMI).await.expect(200)["name"], "app");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_people_count_and_only_assigned_names_are_checks() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     bind(&node, "team", "editor", json!({"group": "editor"})).await;
     bind(&node, "evals", "editor", json!({"workload": "job"})).await;
     let ada = session(&node, &issuer, json!({})).await;
@@ -167,7 +167,7 @@ async fn only_people_count_and_only_assigned_names_are_checks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn development_binding_and_its_tokens_cannot_reveal_the_overridden_key() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     for (role, actions) in [("app", json!(["read", "reveal"])), ("issuer", json!(["auth"]))] {
         let body = json!({"grants": [{"actions": actions}]});
         node.put_as(ROOT, &format!("/api/v1/auth/roles/{role}"), &body).await.expect(200);
@@ -192,7 +192,7 @@ async fn development_binding_and_its_tokens_cannot_reveal_the_overridden_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_with_one_name_have_separate_proposals() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     let role = json!({"grants": [{"actions": ["read", "propose"]}]});
     assert!(node.put_as(ROOT, "/api/v1/auth/roles/drafter", &role).await.status.is_success());
     bind(&node, "team", "drafter", json!({"group": "editor"})).await;

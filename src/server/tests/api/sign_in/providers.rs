@@ -27,7 +27,6 @@ async fn start_as(provider: Provider, roles_claim: &str) -> (Arc<Issuer>, Single
     let jwt = JwtSettings { roles_claim: roles_claim.into(), ..settings(&issuer.url, None) };
     let node = secured_with(|options| options.security.jwt = Some(jwt)).await;
     node.wait_until_token_accepted(ROOT).await;
-    node.wait_until_upgraded().await;
     (issuer, node)
 }
 
@@ -108,6 +107,7 @@ async fn does_not_request_profile_if_groups_arrive() {
 async fn drops_groups_scope_that_client_does_not_have() {
     let provider = Provider { allowed: PROFILE, groups_scope: "openid", ..Provider::DEFAULT };
     let (issuer, node) = start_as(provider, "groups").await;
+    bind(&node, "team", "editor", json!({"group": "editor"})).await;
     assert_eq!(role_of(&node, &session(&node, &issuer, json!({})).await).await, "editor");
     assert_eq!(issuer.take_requests(), ["openid email groups", EMAIL]);
 

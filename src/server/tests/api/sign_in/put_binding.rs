@@ -14,7 +14,8 @@ async fn audit_records(node: &Api) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accepts_what_get_returned_without_a_change() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
+    bind(&node, "everyone", "viewer", json!({"group": "editor"})).await;
     session(&node, &issuer, json!({})).await;
     for grantee in [
         json!({"group": "Team", "namespaces": ["app"], "environments": ["prod"]}),
@@ -49,7 +50,7 @@ async fn accepts_what_get_returned_without_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupts_only_users_who_lose_access() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     node.put_as(ROOT, TEAM, &group("Old", "viewer")).await.expect(201);
     let ada = session(&node, &issuer, json!({"groups": ["Old", "New"]})).await;
     let ben = json!({"sub": "u-2", "email": "ben@example.com", "groups": ["Old"]});
@@ -70,7 +71,7 @@ async fn interrupts_only_users_who_lose_access() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stays_with_the_account_when_its_name_is_reused() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     bind(&node, "everyone", "viewer", json!({"group": "editor"})).await;
     let body = json!({"user": "ada@example.com", "roles": ["admin"]});
     node.put_as(ROOT, TEAM, &body).await.expect(201);
@@ -84,7 +85,7 @@ async fn stays_with_the_account_when_its_name_is_reused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prevents_escalation_and_lockout() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     node.put_as(ROOT, TEAM, &group("Team", "admin")).await.expect(201);
     let role = json!({"grants": [{"actions": ["auth"]}]});
     node.put_as(ROOT, "/api/v1/auth/roles/granter", &role).await.expect(200);
@@ -106,16 +107,4 @@ async fn prevents_escalation_and_lockout() {
     assert_eq!(role_of(&node, token["token"].as_str().unwrap()).await, "admin");
     node.put_as(ROOT, &format!("{TEAM}?force=true"), &group("Other", "admin")).await.expect(200);
     assert_eq!(role_of(&node, &ada).await, "none");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn only_a_new_grantee_needs_a_finalized_upgrade() {
-    let issuer = Issuer::start(ClientAuth::Public).await;
-    let jwt = Some(settings(&issuer.url, None));
-    let node = unfinalized_with(|options| options.security.jwt = jwt).await;
-    for (role, status) in [("viewer", 201), ("viewer", 200), ("editor", 200)] {
-        node.put_as(ROOT, TEAM, &group("Team", role)).await.expect(status);
-    }
-    node.put_as(ROOT, TEAM, &group("Other", "editor")).await.problem(409, "UPGRADE_PENDING");
-    assert_eq!(audit_records(&node).await.as_array().unwrap().len(), 2);
 }

@@ -1,21 +1,13 @@
 //! Tests console sessions and CLI logins.
 
 use llm_config_domain::identity::{self, IdentityOperation, UserSession};
-use llm_config_domain::{Command, Operation, query};
+use llm_config_domain::query;
 
 use super::*;
 
-async fn cluster(issuer: &Issuer, running: usize) -> Cluster {
-    let configure = |options: &mut Options| {
-        options.auth = true;
-        options.security.jwt = Some(settings(&issuer.url, None));
-    };
-    Cluster::start(running, configure).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn session_is_small_audited_and_revocable() {
-    let (issuer, node) = start().await;
+    let (issuer, node) = start_unbound().await;
     let groups: Vec<_> = (0..500).map(|group| format!("{group:036}")).collect();
     bind(&node, "last", "editor", json!({"group": groups[499]})).await;
     let other = session(&node, &issuer, json!({"groups": groups})).await;
@@ -43,12 +35,13 @@ async fn session_is_small_audited_and_revocable() {
 #[tokio::test(flavor = "multi_thread")]
 async fn session_works_on_every_node_and_sign_in_survives_lost_quorum() {
     let issuer = Issuer::start(ClientAuth::Public).await;
-    let cluster = cluster(&issuer, 3).await;
+    let jwt = Some(settings(&issuer.url, None));
+    let cluster = secured_cluster_with(|options| options.security.jwt = jwt).await;
     let leader = cluster.leader().await;
+    bind(leader, "team", "editor", json!({"group": "editor"})).await;
     let followers = cluster.others(leader);
     let mut token = String::new();
     for node in &cluster.nodes {
-        node.wait_until_upgraded().await;
         token = session(node, &issuer, json!({})).await;
         assert!(token.starts_with("lcs_"));
         for other in cluster.others(node) {
@@ -63,17 +56,6 @@ async fn session_works_on_every_node_and_sign_in_survives_lost_quorum() {
             200
         );
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn sign_in_works_until_every_member_is_upgraded() {
-    let issuer = Issuer::start(ClientAuth::Public).await;
-    // The leader can't activate a format while the third member's version is unknown.
-    let cluster = cluster(&issuer, 2).await;
-    let leader = cluster.leader().await;
-    let token = session(leader, &issuer, json!({})).await;
-    assert_eq!(token.split('.').count(), 3, "older nodes only accept the ID token");
-    assert_eq!(role_of(leader, &token).await, "editor");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,8 +98,7 @@ async fn session_has_its_own_expiration() {
 
     stored.session.expires_at_ms = 1;
     for operation in [IdentityOperation::CloseSession, IdentityOperation::OpenSession] {
-        let command = Command::new("test", Operation::Identity(operation(stored.clone())));
-        replica.propose(command, node.service.deadline(None)).await.unwrap().result.unwrap();
+        store(&node, Operation::Identity(operation(stored.clone()))).await;
     }
     assert_contains(&node.get_as(&token, WHOAMI).await.text(), "run `llm-config login` again");
     let page = Browser::with_session(&token).open(&node, "/console/").await;

@@ -1,18 +1,42 @@
-//! Tests tokens that were created with `--subject`.
+//! Tests subject tokens. They can't be created, but the stored ones still apply.
+
+use llm_config_domain::Namespace;
 
 use super::*;
+
+fn expiring_token(node: &Api, role: &str) -> Token {
+    Token { expires_at_ms: node.service.now_ms() + 1_000, ..subject_token(role) }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn request_fails_and_creates_nothing() {
+    let (issuer, node) = start_unbound().await;
+    let token_ids = async || column(&node.get_as(ROOT, TOKENS).await.expect(200)["items"], "id");
+    let before = token_ids().await;
+    let request = json!({"name": "ada", "roles": ["editor"], "subject": "ada@example.com"});
+    for fields in
+        [json!({}), json!({"subject": ""}), json!({"service": true}), json!({"certificate": "ada"})]
+    {
+        let reply = node.call_port("POST", TOKENS, ROOT, Some(&merged(request.clone(), &fields)));
+        has(&reply.json(), json!({"status": 400, "code": "INVALID_ARGUMENT", "field": "subject"}));
+        assert_contains(&reply.body, "binding create --user");
+    }
+    let form = "do=create&name=ada&role=editor&days=30&subject=ada%40example.com";
+    let page = Browser::with_session(ROOT).send(&node, Method::POST, "/console/access", form).await;
+    assert_contains(&page.text(), "binding create --user");
+
+    assert_eq!(token_ids().await, before);
+    assert_eq!(role_of(&node, &issuer.token(&json!({}))).await, "none");
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subject_token_grants_permissions_until_revoked() {
     let (issuer, node) = start().await;
     let ada = issuer.token(&json!({"groups": []}));
     node.get_as(&ada, WHOAMI).await.problem(401, "UNAUTHENTICATED");
-    let body = json!({"name": "ada", "roles": ["editor"], "namespaces": ["app"], "subject": "ada@example.com"});
-    let created = node.post_as(ROOT, TOKENS, &body).await.expect(201);
-    assert_eq!((&created["subject"], created.get("token")), (&body["subject"], None));
-    node.post_as(ROOT, TOKENS, &body).await.problem(400, "INVALID_ARGUMENT");
-    let both = json!({"name": "x", "roles": ["viewer"], "subject": "x", "certificate": "x"});
-    node.post_as(ROOT, TOKENS, &both).await.problem(400, "INVALID_ARGUMENT");
+    let scope = Scope { namespaces: vec![Namespace::parse("app").unwrap()], ..Scope::default() };
+    let created = store_token(&node, Token { scope, ..subject_token("editor") }).await;
+    assert_eq!(created["subject"], "ada@example.com");
 
     let identity = node.get_as(&ada, WHOAMI).await.expect(200);
     assert_eq!(
@@ -22,7 +46,7 @@ async fn subject_token_grants_permissions_until_revoked() {
     assert!(identity["expires_at"].is_string(), "expiry should come from the ID token");
     node.put_as(&ada, ENTRY, &json!({"value": 1})).await.expect(201);
     assert_eq!(node.get_as(&ada, ENTRY).await.expect(200)["updated_by"], "ada");
-    // Roles from the issuer are ignored when the subject has a token.
+    // The user's groups are ignored when the subject has a token.
     let admin = issuer.token(&json!({"groups": ["admin"]}));
     let outside = node.put_as(&admin, "/api/v1/configs/other/key", &json!({"value": 1})).await;
     outside.problem(403, "PERMISSION_DENIED");
@@ -43,7 +67,7 @@ async fn subject_token_grants_permissions_until_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_subject_token_blocks_user_with_issuer_roles() {
+async fn expired_subject_token_blocks_user_with_bound_groups() {
     let (issuer, node) = start().await;
     let ada = issuer.token(&json!({}));
     let watch = node.watch_as(&ada, "?namespace=app").await;
@@ -55,8 +79,7 @@ async fn expired_subject_token_blocks_user_with_issuer_roles() {
     let approved =
         node.post_as(&ada, &proposal_path, &json!({"decision": "approve"})).await.expect(200);
     assert_eq!(approved["waits_for"], json!(["1 approval"]));
-    let body = json!({"name": "ada", "roles": ["editor"], "subject": "Ada@Example.com", "expires_in_seconds": 1});
-    node.post_as(ROOT, TOKENS, &body).await.expect(201);
+    store_token(&node, expiring_token(&node, "editor")).await;
     node.wait_until_token_rejected(&ada).await;
     assert_eq!(node.get_as(ROOT, &proposal_path).await.json()["waits_for"], json!(["2 approvals"]));
     assert_watch_closes(watch).await;
@@ -65,8 +88,7 @@ async fn expired_subject_token_blocks_user_with_issuer_roles() {
 #[tokio::test(flavor = "multi_thread")]
 async fn limit_follows_subject_instead_of_email() {
     let (issuer, node) = start().await;
-    let body = json!({"name": "ada", "roles": ["viewer"], "subject": "ada@example.com"});
-    let created = node.post_as(ROOT, TOKENS, &body).await.expect(201);
+    let created = store_token(&node, subject_token("viewer")).await;
     for (claims, role) in [
         (json!({}), "viewer"),
         (json!({"email_verified": null}), "viewer"),
@@ -87,8 +109,7 @@ async fn limit_follows_subject_instead_of_email() {
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_token_blocks_subject_whatever_the_email() {
     let (issuer, node) = start().await;
-    let body = json!({"name": "ada", "roles": ["viewer"], "subject": "ada@example.com", "expires_in_seconds": 1});
-    let created = node.post_as(ROOT, TOKENS, &body).await.expect(201);
+    let created = store_token(&node, expiring_token(&node, "viewer")).await;
     let expiry: jiff::Timestamp = created["expires_at"].as_str().unwrap().parse().unwrap();
     let expires_at_ms = expiry.as_millisecond().unsigned_abs();
     wait_until("the token to expire", async || node.service.now_ms() > expires_at_ms).await;
@@ -110,8 +131,7 @@ async fn expired_token_blocks_subject_whatever_the_email() {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_of_an_unknown_user_is_revoked_without_force() {
     let (issuer, node) = start().await;
-    let body = json!({"name": "ada", "roles": ["editor"], "subject": "ada@example.com"});
-    let created = node.post_as(ROOT, TOKENS, &body).await.expect(201);
+    let created = store_token(&node, subject_token("editor")).await;
     node.delete_as(ROOT, &format!("{TOKENS}/{}", created["id"].as_str().unwrap()))
         .await
         .expect(204);

@@ -8,7 +8,7 @@ pub mod rollouts;
 mod secured;
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 pub use std::time::Duration;
@@ -19,19 +19,18 @@ pub use axum::http::Method;
 use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::Response;
 pub use http_body_util::BodyExt;
-use llm_config_domain::{COMMAND_FORMAT, query};
+use llm_config_api::http::Browser;
+use llm_config_console::router;
 use llm_config_replica::{Advertise, Join, Role, Tuning};
-use llm_config_server::http::{Browser, router};
 use llm_config_server::node::{Node, Parts, Sockets};
-use llm_config_server::secrets::{MasterKeys, generate_file};
-use llm_config_server::service::{Service, ServiceLimits};
-use llm_config_server::settings::{SecuritySettings, Settings};
-use llm_config_server::watch::WatchLimits;
+use llm_config_service::secrets::{MasterKeys, generate_file};
+use llm_config_service::settings::{SecuritySettings, Settings};
+use llm_config_service::watch::WatchLimits;
+use llm_config_service::{Service, ServiceLimits};
 use llm_config_tests::own_ip;
 pub use llm_config_tests::{assert_contains, has};
 pub use secured::{
-    ROOT, secure, secured, secured_cluster, secured_cluster_with, secured_with, unfinalized,
-    with_token,
+    ROOT, secure, secured, secured_cluster, secured_cluster_with, secured_with, with_token,
 };
 pub use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -85,6 +84,8 @@ impl Options {
 
 pub struct Api {
     pub service: Service,
+    pub http_address: SocketAddr,
+    pub grpc_address: SocketAddr,
     router: Router,
     masters: Option<Arc<MasterKeys>>,
     node: Mutex<Option<Node>>,
@@ -145,7 +146,9 @@ impl Api {
         let node = Node::start_with(&settings, sockets, adjust).await.unwrap();
         let service = node.service().clone();
         let router = router(service.clone(), &options.browser, &options.security);
-        Api { service, router, masters, node: Mutex::new(Some(node)) }
+        let http_address = node.addresses().http;
+        let grpc_address = node.addresses().grpc;
+        Api { service, http_address, grpc_address, router, masters, node: Mutex::new(Some(node)) }
     }
 
     pub fn master_keys(&self) -> &MasterKeys {
@@ -166,10 +169,6 @@ impl Api {
     pub async fn wait_until_ready(&self) {
         // This only checks the replica. With auth enabled, also wait for the bootstrap token.
         wait_until("the node to become ready", async || self.service.replica().ready()).await;
-    }
-
-    pub async fn wait_until_upgraded(&self) {
-        wait_until_upgraded(&self.service).await;
     }
 
     /// Returns the response without reading its body.
@@ -214,14 +213,6 @@ impl Api {
         let body = json!({"value": value, "env": env});
         self.put(&format!("/api/v1/configs/{entry}"), body).await.expect(201);
     }
-}
-
-/// Waits for a new cluster to activate the latest command format.
-pub async fn wait_until_upgraded(service: &Service) {
-    let active_format = || query::meta(&service.replica().view()).unwrap().active_format;
-    wait_until("the latest command format", async || active_format() == COMMAND_FORMAT).await;
-    // The view shows the upgrade slightly before the replica has finished applying it.
-    service.replica().linearizable(service.deadline(None)).await.unwrap();
 }
 
 pub struct SingleNode {

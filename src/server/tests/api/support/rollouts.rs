@@ -1,8 +1,8 @@
 //! Calls the service's rollout methods directly, so that tests can also drive the scheduler.
 
-use llm_config_server::access::Caller;
-use llm_config_server::error::ServiceError;
-use llm_config_server::service::{
+use llm_config_service::auth::access::Caller;
+use llm_config_service::error::ServiceError;
+use llm_config_service::{
     Consistency, Context, ListRolloutsRequest, PageOptions, ReadOptions, ReportRequest,
     RolloutAction, RolloutAnswer, RolloutScheduler, RolloutStatus, SetRequest, Target,
     UpdateRolloutRequest,
@@ -82,12 +82,11 @@ impl Api {
 }
 
 impl Cluster {
-    /// Starts three nodes and waits until they support rollout lifecycles. The test runs the scheduler.
-    pub async fn upgraded() -> Self {
+    /// Starts three nodes and waits until they are ready. The test runs the scheduler.
+    pub async fn unscheduled() -> Self {
         let cluster = Self::start(3, |options| options.schedules_rollouts = false).await;
         for node in &cluster.nodes {
             node.wait_until_ready().await;
-            node.wait_until_upgraded().await;
         }
         cluster
     }

@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Request;
+use llm_config_tests::{Reply, http_with};
 
 use super::*;
 
@@ -29,18 +30,6 @@ pub async fn secured_with(configure: impl FnOnce(&mut Options)) -> SingleNode {
     });
     let node = node.await;
     wait_until("the bootstrap token", async || node.service.ready()).await;
-    node
-}
-
-/// Like [`secured`], but on the data of an earlier release, so that the upgrade is not finalized.
-pub async fn unfinalized() -> SingleNode {
-    let (dir, mut copy) = (tempfile::tempdir().unwrap(), std::process::Command::new("cp"));
-    copy.args(["-R", concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/0.1.0/data")]);
-    assert!(copy.arg(dir.path().join("node-1")).status().unwrap().success());
-    let node = single_node_in(dir, secure).await;
-    let format = || query::meta(&node.service.replica().view()).unwrap().active_format;
-    wait_until("format 6", async || node.service.ready() && format() == 6).await;
-    node.service.replica().linearizable(node.service.deadline(None)).await.unwrap();
     node
 }
 
@@ -79,6 +68,14 @@ impl Api {
     ) -> TestResponse {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         self.call(with_token(method, path, token, &body)).await
+    }
+
+    /// Like [`Self::call_as`], but connects to the node's HTTP port.
+    pub fn call_port(&self, method: &str, path: &str, token: &str, body: Option<&Value>) -> Reply {
+        let header = format!("authorization: Bearer {token}");
+        let body = body.map(Value::to_string);
+        let call = || http_with(self.http_address, method, path, &[&header], body.as_deref());
+        tokio::task::block_in_place(call).expect("the node did not respond")
     }
 
     /// Sends a request with the [`ROOT`] token and an idempotency key.

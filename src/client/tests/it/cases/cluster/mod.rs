@@ -57,14 +57,9 @@ struct Settings {
     report_seconds: u64,
     /// The scopes, as `NAMESPACE[:ENV]`, in which clients are not allowed to reveal secrets.
     unrevealable: Vec<String>,
-    // Older nodes don't have the following features.
-    names_itself: bool,
-    names_versions: bool,
+    // Turn these off to serve rollouts without an ID, or responses without overridden entries.
     has_rollout_ids: bool,
     lists_overridden: bool,
-    has_report_service: bool,
-    withholds_secrets: bool,
-    allows_fallback: bool,
 }
 
 impl Default for Settings {
@@ -76,13 +71,8 @@ impl Default for Settings {
             bookmark_seconds: 0.1,
             report_seconds: 30,
             unrevealable: Vec::new(),
-            names_itself: true,
-            names_versions: true,
             has_rollout_ids: true,
             lists_overridden: true,
-            has_report_service: true,
-            withholds_secrets: true,
-            allows_fallback: true,
         }
     }
 }
@@ -195,7 +185,7 @@ impl State {
 
     fn commit(&mut self, mut entries: Vec<Entry>) -> Vec<Entry> {
         for entry in &mut entries {
-            entry.allows_fallback &= self.settings.allows_fallback && !entry.secret;
+            entry.allows_fallback &= !entry.secret;
         }
         self.changed.send_replace(());
         self.store.commit(entries, self.settings.has_rollout_ids)
@@ -226,7 +216,7 @@ impl State {
             other["path"] == request["path"] && (is_numbered || other["method"] == "DELETE")
         };
         let mut position = self.requests.len();
-        if request["sequence"] == 0 && self.settings.has_report_service {
+        if request["sequence"] == 0 {
             position = self.requests.iter().position(is_departure).unwrap_or(position);
         }
         self.requests.insert(position, request);

@@ -136,9 +136,7 @@ impl Node {
         let state = self.cluster.state();
         metadata.insert("x-request-id", 1.into());
         metadata.insert("x-config-revision", state.store.revision.into());
-        if state.settings.names_itself {
-            metadata.insert("x-config-cluster", state.settings.id.parse().unwrap());
-        }
+        metadata.insert("x-config-cluster", state.settings.id.parse().unwrap());
         if let Some(leader) = state.settings.leader {
             metadata.insert("x-config-leader", state.endpoint(leader).parse().unwrap());
         }
@@ -183,13 +181,6 @@ impl Node {
             Some((stream::iter(batch), (cluster, layers, after.max(revision))))
         });
         stream::iter([first]).chain(batches.flatten()).map(Ok).boxed()
-    }
-
-    async fn accept(
-        &self,
-        request: Request<v1::ReportProblemsRequest>,
-    ) -> Reply<v1::ReportResponse> {
-        self.accept_status(request, &v1::ReportStatusRequest::default()).await
     }
 
     async fn accept_status(
@@ -384,8 +375,8 @@ fn resolve(
         source: entry.environment.clone(),
         secret: entry.secret,
         namespace: if namespace.contains(',') { entry.namespace.clone() } else { String::new() },
-        version: if state.settings.names_versions { entry.version } else { 0 },
-        rollout_id: if state.settings.names_versions { entry.rollout_id } else { 0 },
+        version: entry.version,
+        rollout_id: entry.rollout_id,
     });
     let items = overridden.into_iter().map(|entry| {
         let Entry { namespace, environment, key, version, secret, .. } = entry.clone();
@@ -434,18 +425,6 @@ impl TenantService for Node {
         })
         .await
     }
-
-    async fn report_tenants(
-        &self,
-        request: Request<v1::ReportTenantsRequest>,
-    ) -> Reply<v1::ReportResponse> {
-        let convert = |v1::ReportTenantsRequest { report, rejections }| v1::ReportProblemsRequest {
-            report,
-            rejections,
-            ..Default::default()
-        };
-        self.accept(request.map(convert)).await
-    }
 }
 
 #[tonic::async_trait]
@@ -459,12 +438,6 @@ impl ClientService for Node {
         }
         self.serve(call, |_, _| Ok(v1::LeaveResponse::default())).await
     }
-
-    async fn report(&self, request: Request<v1::ReportRequest>) -> Reply<v1::ReportResponse> {
-        let convert =
-            |report| v1::ReportProblemsRequest { report: Some(report), ..Default::default() };
-        self.accept(request.map(convert)).await
-    }
 }
 
 #[tonic::async_trait]
@@ -473,21 +446,8 @@ impl ReportService for Node {
         &self,
         request: Request<v1::ReportStatusRequest>,
     ) -> Reply<v1::ReportResponse> {
-        if !self.cluster.state().settings.has_report_service {
-            return Err(unknown_call());
-        }
         let status = request.get_ref().clone();
         self.accept_status(request.map(|status| status.problems.unwrap()), &status).await
-    }
-
-    async fn report_problems(
-        &self,
-        request: Request<v1::ReportProblemsRequest>,
-    ) -> Reply<v1::ReportResponse> {
-        if !self.cluster.state().settings.has_report_service {
-            return Err(unknown_call());
-        }
-        self.accept(request).await
     }
 }
 

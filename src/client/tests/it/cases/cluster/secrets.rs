@@ -26,7 +26,7 @@ impl State {
         let listed = headers.get("x-config-secrets").map_or("*", |keys| keys.to_str().unwrap());
         let is_listed = listed.split(',').any(|key| key == "*" || key == entry.key);
         let is_withheld = !is_listed || is_denied && headers.contains_key("x-config-withhold");
-        if is_withheld && self.settings.withholds_secrets {
+        if is_withheld {
             return Ok(Entry { value: "null".into(), ..entry.clone() });
         }
         if is_denied {

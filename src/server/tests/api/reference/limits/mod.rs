@@ -7,9 +7,9 @@ mod constants;
 
 use std::collections::{BTreeSet, HashMap};
 
-use llm_config_server::backups::BackupLimits;
-use llm_config_server::service::ServiceLimits;
-use llm_config_server::watch::WatchLimits;
+use llm_config_service::ServiceLimits;
+use llm_config_service::backups::BackupLimits;
+use llm_config_service::watch::WatchLimits;
 use llm_config_tests::ROOT;
 
 use super::check_page;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 
 use llm_config_replica::{RestoreTarget, restore};
-use llm_config_server::service::{CompactRequest, RolloutScheduler};
+use llm_config_service::{CompactRequest, RolloutScheduler};
 
 use super::World;
 use crate::support::{Api, Cluster, Options};

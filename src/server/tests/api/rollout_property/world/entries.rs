@@ -1,8 +1,8 @@
 //! Sets, deletes, rolls back and imports entries.
 
 use llm_config_domain::query;
-use llm_config_server::error::ServiceError;
-use llm_config_server::service::{
+use llm_config_service::error::ServiceError;
+use llm_config_service::{
     DeleteRequest, RollbackRequest, SetRequest, Target, TxnOpRequest, TxnRequest,
 };
 

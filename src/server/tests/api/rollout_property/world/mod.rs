@@ -8,9 +8,7 @@ mod timer;
 use std::collections::BTreeMap;
 
 use llm_config_domain::{Entry, query};
-use llm_config_server::service::{
-    ReportRequest, RolloutAction, RolloutScheduler, RolloutState, Target,
-};
+use llm_config_service::{ReportRequest, RolloutAction, RolloutScheduler, RolloutState, Target};
 use llm_config_values::rollout::in_share;
 use tokio::task::JoinSet;
 

@@ -1,8 +1,8 @@
-//! Starts, updates and ends rollouts, through the API and as released programs do.
+//! Starts, updates and ends rollouts, through the API and by writing their entries.
 
-use llm_config_server::error::ServiceError;
-use llm_config_server::service::RolloutAction::{self, Abort, Advance, Promote, Resume};
-use llm_config_server::service::{
+use llm_config_service::RolloutAction::{self, Abort, Advance, Promote, Resume};
+use llm_config_service::error::ServiceError;
+use llm_config_service::{
     CompareRequest, DeleteRequest, RolloutState, SetRequest, StartRolloutRequest, TxnOpRequest,
     TxnRequest,
 };
@@ -60,6 +60,7 @@ impl World {
         if let Ok(id) = id {
             self.model.start(site, Rollout { id, ..rollout });
             if is_repeat {
+                self.model.pause(site, Pause::Repeated);
                 self.count(Situation::DirectRestart);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use llm_config_server::service::RolloutState;
+use llm_config_service::RolloutState;
 
 use super::World;
 use crate::rollout_property::Situation;

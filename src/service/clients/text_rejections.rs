@@ -1,5 +1,5 @@
-//! Finds the rollouts that an older client rejects. Such a client reports one problem, as text that
-//! starts with the rollout's key.
+//! Finds the rollouts that a client rejects if its report doesn't list them. Such a client, for example
+//! one that reports over HTTP, sends one problem as text that starts with the rollout's key.
 
 use llm_config_domain::Entry;
 use llm_config_domain::rollouts::{lifecycle, rollout, subject};
