@@ -12,6 +12,7 @@ mod deleted;
 mod identity;
 mod membership;
 mod properties;
+mod replay;
 mod restore;
 mod rollouts;
 mod scripts;
