@@ -1,9 +1,11 @@
 //! Tests that start, query, kill and restart real `llm-config-manager` processes.
 
+mod after_restore;
 #[path = "../../src/net/tests/authority/mod.rs"]
 mod authority;
 mod auto_join;
 mod backup;
+mod backup_unit;
 mod bounds;
 mod canary;
 mod canary_scan;
@@ -21,6 +23,7 @@ mod exit;
 mod failures;
 mod honest_health;
 mod hung_disk;
+mod image_health_check;
 mod import;
 mod live;
 mod master_keys;
@@ -32,6 +35,7 @@ mod origins;
 mod outbound;
 mod prepare;
 mod proposals;
+mod read_replica_clock;
 mod recorded;
 mod replay;
 mod reserved_keys;

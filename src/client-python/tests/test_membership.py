@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import socket
 import threading
 import time
@@ -248,3 +249,14 @@ def test_unlisted_endpoint_is_avoided_only_if_members_are_reachable(is_proxy: bo
     nodes.discovered(members, 2, dead_ids=[1])
     endpoint.suspect_until = 0
     assert (nodes.pick(False) is endpoint) == is_proxy
+
+
+def test_proxy_that_closed_a_watch_still_gets_other_clients_requests() -> None:
+    nodes = Nodes(["proxy:1"], False, 60)
+    proxy = nodes.pick(False)
+    nodes.responded(proxy, 1, 2)
+    nodes.discovered([(1, "a:1"), (2, "b:1")], 2)
+    nodes.silent(proxy)
+    proxy.suspect_until = math.inf
+    assert nodes.pick(False, own_failures=set()) is proxy
+    assert nodes.pick(False, own_failures={proxy}) is not proxy

@@ -23,6 +23,7 @@ both_modes = pytest.mark.parametrize(
         "waits_do_not_block_greenlets",
         "slow_parse_does_not_block_greenlets",
         "callbacks_can_use_application_sockets",
+        "log_handlers_can_use_application_sockets",
         "parse_can_use_application_sockets",
         "parse_can_refresh_and_close_its_config",
         "parse_can_read_its_config",

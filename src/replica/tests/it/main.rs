@@ -9,6 +9,7 @@ mod child;
 mod cluster;
 mod failures;
 mod histories;
+mod maintenance;
 mod membership;
 mod membership_crash;
 mod progress;

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import importlib
+import logging
 import os
 import signal
 import socket
@@ -106,6 +107,25 @@ def application_connection() -> Callable[[str], str]:
     lock = threading.Lock()
     gevent.spawn(echo)
     return query
+
+
+def log_handlers_can_use_application_sockets() -> None:
+    query = application_connection()
+    loggers: list[str] = []
+
+    class DatabaseHandler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            assert gevent.get_hub().main_hub
+            loggers.append(query(record.name))
+
+    set_model("1")
+    logging.basicConfig(handlers=[DatabaseHandler()], level=logging.INFO)
+    with new_config(parse=lambda values: int(values["model"])) as live:
+        until(lambda: "httpx" in loggers, "a request is logged")
+        set_model("invalid")
+        until(lambda: "llm_config" in loggers, "the warning is logged")
+        set_model("2")
+        until(lambda: live.value == 2, "the next update")
 
 
 def parse_can_use_application_sockets() -> None:
