@@ -39,6 +39,7 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, u8> {
 }
 
 async fn execute(cli: Cli) -> anyhow::Result<()> {
+    cli.check_environment()?;
     for option in cli.ignored_options() {
         say!("warning: {option} has no effect on this command");
     }

@@ -205,6 +205,24 @@ fn history_leads_to_a_revert() {
 }
 
 #[test]
+fn write_fails_if_it_cannot_honor_the_environment() {
+    let cli = Cli::start();
+    cli.ok("set n k 1 -e production");
+    cli.ok("set n k 2 -e production");
+    cli.fails("revert --revision 2 -e staging", 2, "writes to production");
+    cli.fails("promote n --from production --to staging -e production", 2, "writes to staging");
+    cli.fails("schema put n k --kind prompt -e staging", 2, "remove --env");
+    assert_eq!(cli.revision(), 2);
+    cli.ok("revert --revision 2 -e prod").omits("has no effect");
+    assert_eq!(cli.json("get n k -e production")["value"], 1);
+
+    // A context's environment is only a default.
+    cli.ok(&format!("context set staging --endpoints {} -e staging", cli.endpoints));
+    cli.ok("revert --revision 3 --force --context staging");
+    cli.ok("schema put n prompt/* --kind prompt --context staging");
+}
+
+#[test]
 fn on_call_rolls_back_under_a_rollout() {
     let cli = Cli::secured();
     cli.ok("role put on-call --grant read,rollback@n");

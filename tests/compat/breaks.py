@@ -22,6 +22,7 @@ BREAKS: dict[str, list[str]] = {
     "named after a role": ["permissions: unbound-admin-group no longer writes *"],
     "`jwt-role-groups`": [],
     "`token create --subject`": ["names: command llm-config token create: `--subject` was removed or changed"],
+    "Remove `--env`": [],
     "Replace the CLI": [],
     "Regenerate gRPC clients": [],
     "`llm-config-server`": [],

@@ -150,7 +150,10 @@ class Runner:
         arguments = shlex.split(command.line)
         if "NS" in arguments:
             placeholders = self._populate(name)
-            arguments = ["--env=production", *(placeholders.get(word, word) for word in arguments)]
+            arguments = [placeholders.get(word, word) for word in arguments]
+            # A schema applies to all environments, so `schema put` rejects the option.
+            if not command.line.startswith("schema put"):
+                arguments.insert(0, "--env=production")
         grants = [parse_grant(grant) for grant in command.grants.replace("NS", name).split()]
         # A role needs at least one grant.
         grants = grants or [parse_grant("abort@unrelated")]

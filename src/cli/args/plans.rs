@@ -150,7 +150,8 @@ pub(crate) struct Revert {
     #[arg(long, value_name = "REVISION|TIME", value_parser = point)]
     #[arg(group = "what", requires = "namespace")]
     pub(crate) to: Option<v1::Point>,
-    /// Undo this revision, in every environment that it wrote to.
+    /// Undo this revision, in every environment that it wrote to. With --env, fails if that would
+    /// write to another environment.
     #[arg(long, value_name = "N", group = "what")]
     pub(crate) revision: Option<u64>,
     /// Leave this key as it is. Can be repeated.

@@ -1,10 +1,11 @@
 //! The `revert` command, which undoes a revision or returns an environment to an earlier point.
 
+use llm_config_client::v1;
 use llm_config_client::v1::plan_request::{self, Intent};
 
-use crate::args::Revert;
+use crate::args::{Revert, full_name};
 use crate::commands::plans::{self, Conflicts};
-use crate::error::rejection;
+use crate::error::{Usage, rejection};
 use crate::session::{Session, hints};
 
 pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
@@ -36,6 +37,11 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
         hints::explain_no_match(session, namespace).await;
     }
     let mut plan = result?;
+    if let Some(revision) = args.revision
+        && let Some(environment) = &session.global.env
+    {
+        check_environment(&plan, revision, &full_name(environment))?;
+    }
     // A 0.6 node rejects a request with `restore_rotated`, so set it only if it changes the plan.
     let skips_secrets =
         plans::notices(&plan, "skipped").iter().any(|notice| notice.topic == "withdrawn");
@@ -48,4 +54,18 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
     }
     let conflicts = if args.force { Conflicts::Accept } else { Conflicts::Reject };
     plans::run(session, plan, intent, conflicts, args.apply).await
+}
+
+/// Rejects a plan that writes outside the environment in `--env`. A revision is undone in every
+/// environment that it wrote to, so the option can't select a part of it.
+fn check_environment(plan: &v1::Plan, revision: u64, environment: &str) -> Result<(), Usage> {
+    let mut written = plan.writes.iter().filter_map(|write| write.after.as_ref());
+    if let Some(outside) = written.find(|entry| entry.environment != environment) {
+        return Err(Usage(format!(
+            "--env is {environment}, but reverting revision {revision} writes to {}; nothing was \
+             written. Check the revision, or remove --env",
+            outside.environment
+        )));
+    }
+    Ok(())
 }
