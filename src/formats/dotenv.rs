@@ -10,6 +10,7 @@ use llm_config_values::dotenv::{
 use llm_config_values::json::{self, RawValue, Tree};
 
 use crate::size::{self, Layout};
+use crate::variables::is_restricted;
 use crate::warnings::Warnings;
 
 const NOT_EXPANDED: &str =
@@ -61,20 +62,28 @@ pub fn is_variable_name(key: &str) -> bool {
         && key.chars().all(|char| char.is_ascii_alphanumeric() || char == '_')
 }
 
-fn check_name(key: &str) -> anyhow::Result<()> {
+fn check_name(key: &str, allowed: &[String]) -> anyhow::Result<()> {
     ensure!(
         is_variable_name(key),
         "{key:?} is not a valid variable name; use letters, digits and `_` without a leading \
          digit, or move the entry to another namespace"
     );
+    ensure!(
+        !is_restricted(key, allowed),
+        "{key:?} can load code or choose proxies and CAs; pass --allow {key} to export it"
+    );
     Ok(())
 }
 
-/// Writes assignments for tools that take the rest of the line literally.
-pub fn write_unquoted(entries: &BTreeMap<String, Box<RawValue>>) -> anyhow::Result<String> {
+/// Writes assignments for tools that take the rest of the line literally. Fails on a restricted
+/// variable that is not in `allowed`.
+pub fn write_unquoted(
+    entries: &BTreeMap<String, Box<RawValue>>,
+    allowed: &[String],
+) -> anyhow::Result<String> {
     let mut lines = String::new();
     for (key, value) in entries {
-        check_name(key)?;
+        check_name(key, allowed)?;
         let text = serde_json::from_str(value.get()).unwrap_or_else(|_| json::compact(value));
         ensure!(
             !text.contains(['\n', '\r', '\0']),
@@ -87,10 +96,14 @@ pub fn write_unquoted(entries: &BTreeMap<String, Box<RawValue>>) -> anyhow::Resu
 }
 
 /// Writes one assignment per entry. Keys are never renamed, so that an import restores them.
-pub fn write(entries: &BTreeMap<String, Box<RawValue>>) -> anyhow::Result<String> {
+/// Fails on a restricted variable that is not in `allowed`.
+pub fn write(
+    entries: &BTreeMap<String, Box<RawValue>>,
+    allowed: &[String],
+) -> anyhow::Result<String> {
     let (mut assignments, mut escapes) = (String::new(), BTreeSet::new());
     for (key, value) in entries {
-        check_name(key)?;
+        check_name(key, allowed)?;
         let (text, comment) = match serde_json::from_str::<String>(value.get()) {
             Ok(text) => (text, String::new()),
             Err(_) => (json::compact(value), format!(" {JSON_COMMENT}")),
@@ -144,7 +157,7 @@ mod tests {
     use super::*;
 
     fn export(entries: &Value) -> anyhow::Result<String> {
-        write(&serde_json::from_str(&entries.to_string()).unwrap())
+        write(&serde_json::from_str(&entries.to_string()).unwrap(), &[])
     }
 
     fn import(text: &str) -> Value {
@@ -181,6 +194,20 @@ e="C:\\${_EMPTY}"
         assert_eq!(import(expected), entries);
         let unmarked = import("_DOLLAR='$'\na=\"${_DOLLAR}\"");
         assert_eq!(unmarked, json!({"_DOLLAR": "$", "a": "${_DOLLAR}"}));
+    }
+
+    #[test]
+    fn exports_restricted_variable_only_if_allowed() {
+        for writer in [write, write_unquoted] {
+            for name in ["OPTIND", "RANDOM", "BASH_ENV", "PS1", "NODE_OPTIONS", "https_proxy"] {
+                let entries = json!({name: "stored", "NODE_ENV": "test"}).to_string();
+                let entries = serde_json::from_str(&entries).unwrap();
+                let error = writer(&entries, &["PATH".to_owned()]).unwrap_err().to_string();
+                assert!(error.contains(&format!("--allow {name}")), "{error}");
+                assert!(!error.contains("stored"), "{error}");
+                assert!(writer(&entries, &[name.to_owned()]).unwrap().contains("stored"));
+            }
+        }
     }
 
     #[test]

@@ -18,5 +18,6 @@ pub mod size;
 mod stack;
 mod toml;
 pub mod upload;
+pub mod variables;
 pub mod warnings;
 pub mod yaml;

@@ -59,6 +59,21 @@ fn dotenv_file_sync_keeps_last_valid_file() {
 }
 
 #[test]
+fn variable_that_runs_code_is_exported_only_if_allowed() {
+    let cli = Cli::start();
+    cli.ok("set n OPTIND stored --string");
+    for format in ["dotenv", "env-file"] {
+        cli.fails(&format!("export n --format {format}"), 1, "--allow OPTIND").prints_only("");
+        cli.ok(&format!("export n --format {format} --allow PATH,OPTIND")).prints("stored");
+    }
+    cli.ok("run n -- env").says("\"OPTIND\": can load code").omits("stored");
+    cli.write(".env", "A='old'\n");
+    let _sync = cli.spawn(&mut cli.command("export n --format dotenv --follow .env"));
+    cli.wait_for_text("stderr", "--allow OPTIND");
+    assert_eq!(cli.read(".env"), "A='old'\n");
+}
+
+#[test]
 fn replacing_with_an_export_keeps_secrets() {
     let cli = Cli::start();
     cli.ok("set n k 1");

@@ -23,6 +23,7 @@ BREAKS: dict[str, list[str]] = {
     "`jwt-role-groups`": [],
     "`token create --subject`": ["names: command llm-config token create: `--subject` was removed or changed"],
     "Remove `--env`": [],
+    "`--allow NAME`": [],
     "Replace the CLI": [],
     "Regenerate gRPC clients": [],
     "`llm-config-server`": [],

@@ -163,6 +163,10 @@ pub(crate) struct Export {
     /// Export in another tool's format instead of a map of keys to values.
     #[arg(long, value_enum)]
     pub(crate) format: Option<ExportFormat>,
+    /// With --format dotenv or env-file, export these variables even though they can load code or
+    /// choose proxies and CAs, as NODE_OPTIONS and HTTPS_PROXY do.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "format")]
+    pub(crate) allow: Vec<String>,
     /// Include entries inherited from other environments.
     #[arg(long)]
     pub(crate) resolve: bool,

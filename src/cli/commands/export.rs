@@ -112,8 +112,8 @@ pub(crate) fn document(
             format!("{}\n", serde_json::to_string_pretty(&values)?)
         }
         (None, Format::Yaml) => yaml::of(&values)?,
-        (Some(ExportFormat::Dotenv), _) => dotenv::write(&values)?,
-        (Some(ExportFormat::EnvFile), _) => dotenv::write_unquoted(&values)?,
+        (Some(ExportFormat::Dotenv), _) => dotenv::write(&values, &export.allow)?,
+        (Some(ExportFormat::EnvFile), _) => dotenv::write_unquoted(&values, &export.allow)?,
         (Some(ExportFormat::Litellm), Format::Json) => litellm::write(&values)?.pretty() + "\n",
         (Some(ExportFormat::Litellm), _) => yaml::document(&litellm::write(&values)?),
     };

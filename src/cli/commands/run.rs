@@ -13,17 +13,10 @@ use crate::args::Run;
 use crate::commands::workflow::Workflow;
 use crate::error::CannotRun;
 use crate::formats::dotenv::is_variable_name;
+use crate::formats::variables::{is_restricted, matches};
 use crate::output::{self, view::raw};
 use crate::session::{Session, layers};
 
-/// Patterns for the variables that load code, choose proxies or CAs, or redirect this CLI.
-const RESTRICTED: &str = "PATH HOME SHELL IFS PS4 *OPTS PROMPT_COMMAND BASH_* ZDOTDIR XDG_* EDITOR \
-    VISUAL PAGER BROWSER LD_* DYLD_* GCONV_PATH GLIBC_* LOCPATH NLSPATH HOSTALIASES LOCALDOMAIN \
-    RES_OPTIONS NODE_* NPM_CONFIG_* npm_config_* BUN_* DENO_* PYTHON* PIP_* UV_* *_CMD_ARGS PERL* \
-    RUBY* GEM_* BUNDLE_* CLASSPATH JAVA_* _JAVA_* JDK_* DOTNET_* CORECLR_* LUA_* PHP* GIT_* \
-    *_PROXY *_proxy SSL* OPENSSL_* *_CA_BUNDLE GRPC_DEFAULT_SSL_* GODEBUG LLM_CONFIG_*";
-/// Common settings that match a restricted pattern but are harmless.
-const UNRESTRICTED: [&str; 3] = ["NODE_ENV", "PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE"];
 /// Linux's limit on `NAME=VALUE`, without the terminating NUL.
 const ASSIGNMENT_BYTES: usize = (128 << 10) - 1;
 
@@ -88,23 +81,13 @@ fn is_selected(args: &Run, value: &v1::ResolvedValue) -> bool {
         && (args.only.is_empty() || args.only.iter().any(|pattern| matches(pattern, &value.key)))
 }
 
-/// Matches a name against a pattern that can contain one `*`.
-fn matches(pattern: &str, name: &str) -> bool {
-    match pattern.split_once('*') {
-        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-        None => name == pattern,
-    }
-}
-
 /// Returns why a value isn't passed to the program.
 fn obstacle(args: &Run, name: &str, text: &str) -> Option<&'static str> {
-    let is_restricted = RESTRICTED.split(' ').any(|pattern| matches(pattern, name))
-        && !UNRESTRICTED.contains(&name);
     if !is_variable_name(name) {
         Some("not a variable name, which has only letters, digits and `_`, and no leading digit")
     } else if text.contains('\0') || name.len() + 1 + text.len() > ASSIGNMENT_BYTES {
         Some("a variable can't contain NUL or exceed 128 KiB")
-    } else if is_restricted && !args.allow.iter().any(|allowed| allowed == name) {
+    } else if is_restricted(name, &args.allow) {
         Some("can load code or choose proxies and CAs; pass --allow NAME to set it")
     } else if !args.overrides && std::env::var_os(name).is_some_and(|current| current != text) {
         Some("already set to another value; pass --override to replace it")

@@ -4,4 +4,4 @@ pub(crate) mod atomic_file;
 pub(crate) mod document;
 pub(crate) mod input;
 
-pub(crate) use llm_config_formats::{dotenv, litellm, size, warnings, yaml};
+pub(crate) use llm_config_formats::{dotenv, litellm, size, variables, warnings, yaml};
