@@ -47,6 +47,24 @@ fn skips_unsafe_existing_and_invalid_variables() {
 }
 
 #[test]
+fn program_does_not_start_if_a_selected_key_is_skipped() {
+    let cli = Cli::start();
+    cli.ok("set n API_KEY sk-stored --string --secret");
+    cli.ok("txn --set n NODE_OPTIONS 1 --set n a-b 1");
+    let with_preset = |preset: &str, options: &str| {
+        let mut command = cli.command(&format!("run n {options} -- printenv API_KEY"));
+        run(command.env("API_KEY", preset), "")
+    };
+    for (preset, options) in [("sk-stale", "--only API_KEY"), ("", "--only *_KEY")] {
+        with_preset(preset, options).exits(1, "\"API_KEY\": already set").omits("sk-");
+    }
+    with_preset("sk-stored", "--only API_KEY").ok().prints_only("sk-stored\n");
+    with_preset("sk-stale", "--only API_KEY --override").ok().prints_only("sk-stored\n");
+    cli.fails("run n --only NODE_OPTIONS -- echo started", 1, "--allow").prints_only("");
+    cli.fails("run n --only a-b -- echo started", 1, "not a variable name").prints_only("");
+}
+
+#[test]
 fn exit_codes_and_signals_pass_through() {
     let cli = Cli::start();
     cli.ok("set n A 1");

@@ -24,6 +24,7 @@ BREAKS: dict[str, list[str]] = {
     "`token create --subject`": ["names: command llm-config token create: `--subject` was removed or changed"],
     "Remove `--env`": [],
     "`--allow NAME`": [],
+    "`run --only`": [],
     "Replace the CLI": [],
     "Regenerate gRPC clients": [],
     "`llm-config-server`": [],

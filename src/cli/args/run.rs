@@ -18,6 +18,7 @@ pub(crate) struct Run {
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
     /// Pass only these keys, separated by commas. Each can contain one `*`, and must match a key.
+    /// Fails if a matching key can't be passed, or is already set to another value.
     #[arg(long, value_name = "KEYS", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
     /// Replace variables that are already set.

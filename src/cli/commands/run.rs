@@ -63,8 +63,17 @@ pub(crate) async fn run(session: &Session, args: Run) -> anyhow::Result<()> {
             None => variables.push((&value.key, text)),
         }
     }
-    for (reason, keys) in skipped {
-        say!("warning: skipped {}: {reason}", output::list(keys.into_iter()));
+    let problems = Vec::from_iter(
+        skipped
+            .into_iter()
+            .map(|(reason, keys)| format!("{}: {reason}", output::list(keys.into_iter()))),
+    );
+    // A program needs the keys that were selected for it, so it must not start without one.
+    if !args.only.is_empty() && !problems.is_empty() {
+        bail!("the program was not started; cannot pass {}", problems.join(". Cannot pass "));
+    }
+    for problem in problems {
+        say!("warning: skipped {problem}");
     }
     let (program, arguments) = args.command.split_first().context("no program to run")?;
     let error = Command::new(program).args(arguments).envs(variables).exec();
