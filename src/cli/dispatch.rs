@@ -88,7 +88,7 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Txn(args) => txn::run(session, args).await,
         Command::Import(args) => import::run(session, &args).await,
         Command::Export(args) => {
-            names::check_layers(args.namespace.name(), args.resolve)?;
+            names::check_layers(args.namespace.name(), args.resolves())?;
             match &args.follow {
                 Some(file) => follow::run(session, &args, file).await,
                 None => export::run(session, &args).await,

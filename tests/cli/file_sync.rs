@@ -25,7 +25,7 @@ fn wait_for_file(cli: &Cli, name: &str, text: &str) {
 fn applies_events_without_reexporting() {
     let (cli, exports) = proxy::start("/Export", |_, _| Fault::None);
     cli.ok("set n a 1");
-    let _running = follow(&cli, None);
+    let _running = cli.spawn(&mut cli.command("export n --resolve=false --follow f.json"));
     wait_for_file(&cli, "f.json", ONE);
     cli.ok("set --env staging n a 7");
     cli.ok("set n b 2");
@@ -46,6 +46,20 @@ fn fetches_only_the_value_that_a_deletion_exposes() {
     cli.ok("txn --delete n a --env production");
     wait_for_file(&cli, "f.json", ONE);
     assert_eq!(resolves.load(Ordering::SeqCst), 1);
+}
+
+#[test]
+fn includes_inherited_values_by_default() {
+    let cli = Cli::start();
+    cli.ok("set n b 2");
+    cli.ok("set n a 1 --env production");
+    cli.ok("export n --env production").prints_only(ONE);
+    let _all = cli.spawn(&mut cli.command("export n --env production --follow all.json"));
+    let _own = cli.spawn(&mut cli.command("export n -e prod --resolve=false --follow own.json"));
+    wait_for_file(&cli, "all.json", "{\n  \"a\": 1,\n  \"b\": 2\n}\n");
+    wait_for_file(&cli, "own.json", ONE);
+    cli.ok("set n b 3");
+    wait_for_file(&cli, "all.json", "{\n  \"a\": 1,\n  \"b\": 3\n}\n");
 }
 
 #[test]

@@ -127,9 +127,6 @@ fn says_what_a_namespace_command_left_out() {
     cli.ok("check n").says("found no schema");
     cli.pipe("schema put n/* k -", "true").ok();
     cli.ok("check n/child").omits("found no schema");
-    let mut sync = cli.command("export n --env production --follow out.json");
-    let _sync = cli.spawn(&mut sync);
-    cli.wait_for_text("stderr", "omits inherited values");
     cli.ok("history n").says("such as n/child, are not included");
     cli.ok("history n/child").omits("not included");
     cli.ok("delete n --all --yes").says("still has entries in other environments").says("n/child");

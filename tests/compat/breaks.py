@@ -25,6 +25,7 @@ BREAKS: dict[str, list[str]] = {
     "Remove `--env`": [],
     "`--allow NAME`": [],
     "`run --only`": [],
+    "`--resolve=false`": [],
     "Replace the CLI": [],
     "Regenerate gRPC clients": [],
     "`llm-config-server`": [],

@@ -172,7 +172,7 @@ pub(crate) enum Command {
     /// Export a namespace as a map of keys to values.
     ///
     /// All entries are read at the same revision. Secrets, rollouts and proposals are omitted, and
-    /// so are child namespaces. Inherited entries require --resolve.
+    /// so are child namespaces. Inherited entries require --resolve or --follow.
     #[command(after_help = documents::EXPORT_EXAMPLES)]
     Export(Export),
     /// Run a program with a namespace's values and secrets as environment variables.

@@ -45,7 +45,7 @@ Examples:
   llm-config export shop/assistant --env production > models.json
   llm-config export shop/assistant --output yaml > models.yaml
   llm-config export app -e production --resolve --format dotenv > .env
-  llm-config export gateway --env production --resolve --format litellm \\
+  llm-config export gateway --env production --format litellm \\
       --follow /etc/litellm/config.yaml --run 'systemctl restart litellm'";
 
 const SCHEMA_EXAMPLES: &str = "\
@@ -155,7 +155,7 @@ pub(crate) enum FileFormat {
 #[derive(Debug, Args)]
 #[command(mut_arg(POSITIONAL_NAMESPACE, |arg| {
     arg.required_unless_present("namespace")
-        .help("Namespace to export. With --resolve, also accepts layers such as `acme,shop`")
+        .help("Namespace to export. With --resolve or --follow, also accepts layers such as `acme,shop`")
 }))]
 pub(crate) struct Export {
     #[command(flatten)]
@@ -167,9 +167,10 @@ pub(crate) struct Export {
     /// choose proxies and CAs, as NODE_OPTIONS and HTTPS_PROXY do.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "format")]
     pub(crate) allow: Vec<String>,
-    /// Include entries inherited from other environments.
-    #[arg(long)]
-    pub(crate) resolve: bool,
+    /// Include entries inherited from other environments [default: true with --follow, and otherwise
+    /// false].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    resolve: Option<bool>,
     /// Include running and paused rollouts as `rollout/KEY`, for applications that read them from
     /// the file.
     #[arg(long, conflicts_with = "format")]
@@ -184,6 +185,14 @@ pub(crate) struct Export {
     /// Name shown in `llm-config clients` [env: LLM_CONFIG_CLIENT_NAME] [default: llm-config/HOST].
     #[arg(long, value_name = "NAME", requires = "follow")]
     pub(crate) name: Option<String>,
+}
+
+impl Export {
+    /// Returns whether to include inherited values. An application needs them in a synced file, but
+    /// importing a plain export would turn them into overrides.
+    pub(crate) fn resolves(&self) -> bool {
+        self.resolve.unwrap_or(self.follow.is_some())
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -29,7 +29,7 @@ pub(crate) async fn run(session: &Session, export: &Export) -> anyhow::Result<()
     if response.values.is_empty() {
         hints::explain_empty(session, namespace).await;
     }
-    if !export.resolve {
+    if !export.resolves() {
         // Secrets are omitted even with --resolve.
         hints::mention_inherited(session, namespace, "", "add `--resolve`", |value| !value.secret)
             .await;
@@ -52,7 +52,7 @@ impl Document {
     }
 }
 
-/// Reads the values to export, including inherited values if `--resolve` is set.
+/// Reads the values to export, including inherited values if the export resolves them.
 pub(crate) async fn read(
     session: &Session,
     client: &Client,
@@ -61,7 +61,7 @@ pub(crate) async fn read(
     let (namespace, environment) =
         (export.namespace.name().to_owned(), session.global.environment());
     let read = Some(Consistency::Linearizable.options());
-    if export.resolve {
+    if export.resolves() {
         let request = v1::ResolveRequest { namespace, environment, read, reveal: false };
         return layers::resolve(client, request, None).await;
     }

@@ -107,15 +107,12 @@ impl Entries {
 /// running during an outage.
 pub(crate) async fn run(session: &Session, export: &Export, file: &Path) -> anyhow::Result<()> {
     ensure!(!file.is_dir(), Usage(format!("{} is a directory", file.display())));
-    if !export.resolve && session.global.environment_name() != "base" {
-        say!("note: the file omits inherited values; add `--resolve` to include them");
-    }
     let report = v1::ReportRequest {
         namespace: export.namespace.name().to_owned(),
         environment: session.global.environment(),
         name: export.name.clone().unwrap_or_default(),
         sdk: "export".to_owned(),
-        without_fallback: !export.resolve,
+        without_fallback: !export.resolves(),
         ..Default::default()
     };
     let reporter = Reporter::new(session.client.clone(), report);
@@ -234,7 +231,7 @@ impl FileSync<'_> {
         let client = self.reporter.client().with_overridden();
         let values = Values::from(export::read(self.session, &client, self.export).await?);
         let environment = self.session.global.environment_name();
-        let without_fallback = !self.export.resolve;
+        let without_fallback = !self.export.resolves();
         let watch = self.reporter.client().watch(v1::WatchRequest {
             namespace: self.export.namespace.name().to_owned(),
             environment: if without_fallback { environment.clone() } else { String::new() },
