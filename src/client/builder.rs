@@ -7,6 +7,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::options::Options;
 use crate::tls::TlsOptions;
+use crate::variables;
 
 /// A builder for a [`Client`], created by [`Client::builder`]. See [`Options`] for details on each
 /// option.
@@ -62,11 +63,10 @@ impl ClientBuilder {
     /// # Errors
     /// Returns [`Error::InvalidArgument`] if there are no endpoints, or if the variables conflict.
     pub fn from_env() -> Result<Self, Error> {
-        Self::from_variables(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+        Self::from_variables(variables::read)
     }
 
     fn from_variables(read: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
-        let read = |name: &str| Some(read(name)?.trim().to_owned()).filter(|text| !text.is_empty());
         let invalid =
             |field, reason: &str| Err(Error::InvalidArgument { field, reason: reason.to_owned() });
         let Some(endpoints) = read("LLM_CONFIG_ENDPOINTS") else {
@@ -88,21 +88,10 @@ impl ClientBuilder {
             (None, Some(path)) => builder.token_file(path),
             (None, None) => builder,
         };
-        let tls = TlsOptions {
-            ca_file: read("LLM_CONFIG_TLS_CA").map(PathBuf::from),
-            ..TlsOptions::default()
-        };
-        let tls = match (read("LLM_CONFIG_TLS_CERT"), read("LLM_CONFIG_TLS_KEY")) {
-            (Some(certificate), Some(key)) => tls.identity_files(certificate, key),
-            (None, None) => tls,
-            _ => {
-                return invalid(
-                    "LLM_CONFIG_TLS_CERT",
-                    "must be set together with LLM_CONFIG_TLS_KEY",
-                );
-            }
-        };
-        Ok(if tls.has_files() { builder.tls(tls) } else { builder })
+        Ok(match variables::tls(read)? {
+            Some(tls) => builder.tls(tls),
+            None => builder,
+        })
     }
 
     /// Adds node endpoints. Each is a gRPC or HTTP address in the form `HOST:PORT`, optionally
@@ -151,11 +140,12 @@ impl ClientBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::variables::non_empty;
 
     fn builder(variables: &str) -> Result<ClientBuilder, Error> {
         ClientBuilder::from_variables(|name| {
             let prefix = format!("{}=", name.strip_prefix("LLM_CONFIG_")?);
-            variables.split(';').find_map(|pair| pair.strip_prefix(&prefix)).map(str::to_owned)
+            variables.split(';').find_map(|pair| pair.strip_prefix(&prefix)).and_then(non_empty)
         })
     }
 

@@ -191,7 +191,11 @@ impl Client {
         endpoints: impl IntoIterator<Item = E>,
         options: Options,
     ) -> Result<Self, Error> {
-        let options = options.bounded();
+        let mut options = options.bounded();
+        // Ignoring a CA in the environment would send the token in plaintext.
+        if options.tls.is_none() {
+            options.tls = crate::variables::tls(crate::variables::read)?;
+        }
         let bearer = options.token.as_ref().map(Bearer::new).transpose()?;
         let follow = options.follow_leader && options.follow_members;
         let discovery =

@@ -76,6 +76,7 @@ mod tls;
 mod token;
 mod transaction;
 mod value;
+mod variables;
 mod watch;
 mod writes;
 

@@ -445,13 +445,19 @@ fn choose_tls(endpoints: &[Parsed], options: &Options) -> Result<Option<TlsOptio
     let listed = endpoints.iter().map(|endpoint| endpoint.scheme);
     let secure = Scheme::implied(listed, options.tls.is_some()) == Scheme::Https;
     match endpoints.iter().find(|endpoint| endpoint.scheme == Some(Scheme::Http)) {
-        Some(plain) if secure => Err(Error::InvalidEndpoint {
-            endpoint: format!("http://{}", plain.address),
-            reason:
-                "cannot use http:// when the options or another endpoint enable TLS; use https://, \
-                 or remove the TLS options"
-                    .to_owned(),
-        }),
+        Some(plain) if secure => {
+            let reason = if options.tls.is_some() {
+                "cannot use http:// when a CA or another TLS option is set; use https://, or remove \
+                 the TLS options, which can come from LLM_CONFIG_TLS_CA, LLM_CONFIG_TLS_CERT or \
+                 the CLI's context"
+            } else {
+                "cannot use http:// when another endpoint uses TLS; use https:// for all endpoints"
+            };
+            Err(Error::InvalidEndpoint {
+                endpoint: format!("http://{}", plain.address),
+                reason: reason.to_owned(),
+            })
+        }
         _ if secure => Ok(Some(options.tls.clone().unwrap_or_default())),
         _ => Ok(None),
     }

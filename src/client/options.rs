@@ -38,8 +38,9 @@ pub struct Options {
     /// The session's initial revision. Set this to another process's [`crate::Client::revision`] to
     /// continue its session. Defaults to 0.
     pub starting_revision: u64,
-    /// TLS options. If unset, [`TlsOptions::default`] is used for `https://` endpoints, and TLS is
-    /// disabled otherwise.
+    /// TLS options. If unset, the client reads `LLM_CONFIG_TLS_CA`, `LLM_CONFIG_TLS_CERT` and
+    /// `LLM_CONFIG_TLS_KEY`. Without those, [`TlsOptions::default`] is used for `https://`
+    /// endpoints, and TLS is disabled otherwise.
     pub tls: Option<TlsOptions>,
     /// The access token, if any.
     pub token: Option<Token>,

@@ -27,7 +27,7 @@ export class Client {
    * Creates a client. Connections are opened on first use.
    *
    * @param endpoints - HTTP addresses of one or more nodes, as an array or a comma-separated string. If omitted,
-   * the client reads `LLM_CONFIG_ENDPOINTS` and the CLI's token and TLS variables.
+   * the client reads `LLM_CONFIG_ENDPOINTS` and the CLI's token variables.
    */
   constructor(endpoints?: string | readonly string[], options: Options = {}) {
     this.#core = endpoints === undefined ? new Core(...fromEnvironment(options)) : new Core(endpoints, options);

@@ -1,6 +1,7 @@
 // Client state shared between calls: the node list, the token and the minimum revision for reads.
 
 import { clusterView, decode, Malformed } from "./decode.js";
+import { tlsFromEnvironment } from "./environment.js";
 import { Closed, Rejected } from "./errors.js";
 import { classify } from "./failure.js";
 import { Fault, Headers, Transport } from "./http.js";
@@ -31,7 +32,7 @@ export class Core {
 
   constructor(endpoints: string | readonly string[], options: Options) {
     this.settings = settingsOf(options);
-    const { token, tokenFile, tls } = options;
+    const { token, tokenFile, tls = tlsFromEnvironment() } = options;
     this.nodes = new Nodes(endpoints, tls !== undefined, this.settings.discoveryIntervalMs);
     this.bearer = token === undefined && tokenFile === undefined ? undefined : new Bearer(token, tokenFile);
     this.transport = new Transport(this.nodes.scheme === "https", tls ?? {}, this.settings.connectTimeoutMs);

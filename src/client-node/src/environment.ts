@@ -13,7 +13,7 @@ export function fromEnvironment(options: Options): [string, Options] {
     throw new InvalidOption("endpoints: pass an address such as http://127.0.0.1:8080, or set LLM_CONFIG_ENDPOINTS");
   }
   const hasToken = options.token !== undefined || options.tokenFile !== undefined;
-  return [endpoints, { ...options, ...(!hasToken && credentials()), tls: options.tls ?? tls() }];
+  return [endpoints, { ...options, ...(!hasToken && credentials()) }];
 }
 
 function credentials(): Options {
@@ -22,7 +22,8 @@ function credentials(): Options {
   throw new InvalidOption("LLM_CONFIG_TOKEN and LLM_CONFIG_TOKEN_FILE are both set; unset one of them");
 }
 
-function tls(): Options["tls"] {
+/** Reads the TLS variables. They apply to every client, because ignoring a CA would send the token in plaintext. */
+export function tlsFromEnvironment(): Options["tls"] {
   const caFile = variable("LLM_CONFIG_TLS_CA");
   const certificateFile = variable("LLM_CONFIG_TLS_CERT");
   const keyFile = variable("LLM_CONFIG_TLS_KEY");

@@ -77,8 +77,9 @@ export class Nodes {
     this.scheme = tls || parsed.some(({ scheme }) => scheme === "https") ? "https" : "http";
     const plain = parsed.find(({ scheme }) => scheme && scheme !== this.scheme);
     if (plain) {
-      const hint = "use https:// for all endpoints";
-      throw new InvalidOption(`endpoints: http://${plain.address} cannot be used with TLS; ${hint}`);
+      const cause = tls ? "the tls option, LLM_CONFIG_TLS_CA or LLM_CONFIG_TLS_CERT" : "another endpoint";
+      const problem = `http://${plain.address} cannot be used with TLS, which ${cause} enables`;
+      throw new InvalidOption(`endpoints: ${problem}; use https:// for all endpoints`);
     }
     this.all = [...new Set(parsed.map(({ address }) => address))].map((address) => new Node(address));
     // Start at a random node to spread the load from clients that share an endpoint list.

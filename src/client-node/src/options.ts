@@ -28,7 +28,10 @@ export type Options = Optional<{
   token: string;
   /** Path to a file containing the access token. The file is reloaded if it changes or the token is rejected. */
   tokenFile: string;
-  /** TLS options. If set, endpoints default to `https://`, and `http://` endpoints aren't allowed. */
+  /**
+   * TLS options. Defaults to the `LLM_CONFIG_TLS_*` variables. With either, endpoints default to `https://`, and
+   * `http://` endpoints aren't allowed.
+   */
   tls: TLS;
   /** Total timeout for a request, including retries. Should outlast a leader election. Defaults to 15 seconds. */
   timeoutMs: number;

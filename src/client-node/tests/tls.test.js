@@ -57,7 +57,22 @@ test("the last report of an exiting process uses the client's token and certific
   assert.deepEqual([JSON.parse(body).exit, headers.authorization, method], ["expected", "Bearer t", "DELETE"]);
 });
 
-test("reads environment variables only if no endpoints are passed", async (t) => {
+test("the TLS variables apply to explicit endpoints", async (t) => {
+  const { tls, nodes } = await startTlsCluster(t);
+  const { env } = process;
+  t.defer(() => (process.env = env));
+  process.env = {
+    LLM_CONFIG_TLS_CA: tls.caFile,
+    LLM_CONFIG_TLS_CERT: tls.certificateFile,
+    LLM_CONFIG_TLS_KEY: tls.keyFile,
+  };
+  assert.throws(() => new Client("http://127.0.0.1:1"), /cannot be used with TLS.*LLM_CONFIG_TLS_CA/);
+  const client = new Client(`${nodes.endpoints}`.replaceAll(/https?:\/\//g, ""), { token: "t" });
+  await client.set("n", "k", 1).finally(() => client.close());
+  assert.equal(nodes.writes()[0].headers.authorization, "Bearer t");
+});
+
+test("reads the token variables only if no endpoints are passed", async (t) => {
   const { home, tls, nodes } = await startTlsCluster(t);
   const { env } = process;
   t.defer(() => (process.env = env));

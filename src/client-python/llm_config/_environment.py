@@ -10,7 +10,7 @@ from .options import TLS, Options
 
 
 def with_environment(options: Options) -> Options:
-    """Adds the endpoints, and the token and TLS settings unless the application passed its own."""
+    """Adds the endpoints, and the token unless the application passed its own."""
     endpoints = _variable("ENDPOINTS")
     if endpoints is None:
         raise InvalidOption(
@@ -24,17 +24,22 @@ def with_environment(options: Options) -> Options:
             raise InvalidOption(
                 "LLM_CONFIG_TOKEN and LLM_CONFIG_TOKEN_FILE are both set; unset one of them"
             )
-    tls = options.tls or _tls()
-    return replace(options, endpoints=endpoints, token=token, token_file=token_file, tls=tls)
+    return replace(options, endpoints=endpoints, token=token, token_file=token_file)
 
 
-def _tls() -> TLS | None:
+def with_tls_variables(options: Options) -> Options:
+    """Adds the TLS settings unless the application passed its own.
+
+    This applies to every client, because ignoring a CA would send the token in plaintext.
+    """
+    if options.tls is not None:
+        return options
     ca, certificate, key = map(_variable, ("TLS_CA", "TLS_CERT", "TLS_KEY"))
     if key and not certificate:
         raise InvalidOption("LLM_CONFIG_TLS_KEY requires LLM_CONFIG_TLS_CERT")
     if not (ca or certificate):
-        return None
-    return TLS(ca_file=ca, certificate_file=certificate, key_file=key)
+        return options
+    return replace(options, tls=TLS(ca_file=ca, certificate_file=certificate, key_file=key))
 
 
 def _variable(name: str) -> str | None:

@@ -65,8 +65,13 @@ class Nodes:
         self.tls = tls or any(scheme == "https" for scheme, _ in parsed)
         for scheme, address in parsed:
             if self.tls and scheme == "http":
+                cause = (
+                    "the tls option, LLM_CONFIG_TLS_CA or LLM_CONFIG_TLS_CERT"
+                    if tls
+                    else "another endpoint"
+                )
                 raise InvalidOption(
-                    f"endpoints: http://{address} cannot be used with TLS; "
+                    f"endpoints: http://{address} cannot be used with TLS, which {cause} enables; "
                     "use https:// for all endpoints"
                 )
         self._scheme = "https" if self.tls else "http"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from ._api import Api
 from ._core import Core, Reply, Request, call
-from ._environment import with_environment
+from ._environment import with_environment, with_tls_variables
 from ._http import AsyncStream, AsyncTransport
 from ._json import ParseFloat
 from ._watch import Emit, WatchReply, WatchRequest, watch
@@ -51,7 +51,8 @@ class AsyncClient:
     ) -> None:
         """Creates a client from endpoints and common options, or from an `Options` object.
 
-        Without `endpoints`, reads `LLM_CONFIG_ENDPOINTS` and the CLI's token and TLS variables.
+        Without `endpoints`, reads `LLM_CONFIG_ENDPOINTS` and the CLI's token variables.
+        Without `tls`, reads the CLI's TLS variables.
         No connection is opened until the first request.
         """
         if isinstance(endpoints, Options):
@@ -67,6 +68,7 @@ class AsyncClient:
             )
         if endpoints is None:
             options = with_environment(options)
+        options = with_tls_variables(options)
         self.options = options
         self._core = Core(options)
         self._api = Api(self._core)

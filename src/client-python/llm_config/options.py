@@ -115,7 +115,10 @@ class Options:
     token_file: str | os.PathLike[str] | None = None
     """A file that contains the token. Reloaded when it changes or the token is rejected."""
     tls: TLS | None = None
-    """TLS settings. If set, endpoints default to `https://`, and `http://` is rejected."""
+    """TLS settings. Defaults to the `LLM_CONFIG_TLS_*` variables.
+
+    With either, endpoints default to `https://`, and `http://` is rejected.
+    """
     timeout: float = 15.0
     """Total timeout for a call, including retries. Should be longer than a leader election."""
     attempt_timeout: float = 4.0

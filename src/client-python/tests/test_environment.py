@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from llm_config import AsyncClient, Client, InvalidOption
+from llm_config import AsyncClient, Client, InvalidOption, Options
 from llm_config._nodes import parse
 
 from .fake import Cluster
@@ -19,7 +19,7 @@ def set_variables(monkeypatch: pytest.MonkeyPatch, **variables: object) -> None:
     monkeypatch.setattr(os, "environ", {f"LLM_CONFIG_{k}": str(v) for k, v in variables.items()})
 
 
-def test_variables_apply_only_without_endpoints(
+def test_token_variables_apply_only_without_endpoints(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     endpoints = ", ".join(cluster.endpoints) + "\r\n"
@@ -46,6 +46,19 @@ def test_file_variables(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_p
     with Client() as client:
         client.set("n", "k", 1)
     assert cluster.writes()[0].headers["authorization"] == "Bearer saved"
+    with Client(cluster.endpoints[0], token="passed") as client:
+        client.set("n", "k", 2)
+    assert cluster.writes()[1].headers["authorization"] == "Bearer passed"
+
+
+@pytest.mark.parametrize("variable", ["TLS_CA", "TLS_CERT"])
+def test_tls_variables_reject_plaintext(monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
+    url = "http://127.0.0.1:1"
+    set_variables(monkeypatch, ENDPOINTS=url, **{variable: "file.pem"})
+    for endpoints in None, url, Options(endpoints=[url]):
+        for client_type in Client, AsyncClient:
+            with pytest.raises(InvalidOption, match=f"LLM_CONFIG_{variable}"):
+                client_type(endpoints)
 
 
 @pytest.mark.parametrize(
