@@ -21,6 +21,8 @@ use llm_config_server::node::{LoadSettings, Node, NodeError, Parts, Sockets};
 use llm_config_server::offline;
 use llm_config_server::prepare::Prepare;
 use llm_config_service::settings::{self, Flags, Settings, SettingsError};
+use rustix::fs::Mode;
+use rustix::process::umask;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::level_filters::LevelFilter;
 
@@ -142,6 +144,9 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
+    // RocksDB creates its files with the default mode, and the data directory can be a volume that
+    // other users are allowed to enter.
+    umask(Mode::RWXG | Mode::RWXO);
     let matches = CommandLine::command().get_matches();
     let outcome = CommandLine::from_arg_matches(&matches)
         .map_err(|error| Failure::Settings(SettingsError::new(error.to_string())))

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -50,6 +51,17 @@ fn start(command: &mut Command) -> (Process, String) {
 fn stop(mut process: Process, signal: &str) {
     process.signal(signal);
     assert_eq!(wait_for("dev to exit", || process.0.try_wait().unwrap()).code(), Some(0));
+}
+
+#[test]
+fn creates_private_directories_and_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().join("data");
+    let (process, _) = start(dev(&data_dir, free_base_port()).arg("--nodes=1"));
+    stop(process, "INT");
+    let mode = |name| data_dir.join(name).metadata().unwrap().mode() & 0o777;
+    let modes = ["", "node-1", "node-1/log", "node-1/identity"].map(mode);
+    assert_eq!(modes, [0o700, 0o700, 0o700, 0o600]);
 }
 
 #[test]

@@ -103,6 +103,7 @@ pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, Start
     let directory = Directory::lock(&target.data_dir)?;
     // Check again now that the lock keeps other processes from writing to the directory.
     check_empty(&target.data_dir, archive)?;
+    directory.make_private();
     let start_error = |error: RestoreError| match error {
         RestoreError::Archive(error) => archive_error(archive, &error),
         RestoreError::Io(error) => StartError::Runtime(format!(

@@ -1,10 +1,12 @@
 //! The production platform, backed by the operating system.
 
 use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use rustix::process::geteuid;
 pub(crate) use tokio::net::TcpListener;
 use tokio::net::TcpStream;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -20,6 +22,22 @@ pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         Ok(_) | Err(_) => work(),
     }
+}
+
+/// Removes the permissions of the group and of other users. Returns false and changes nothing if
+/// `path` belongs to another user, or is a shared directory such as `/tmp`.
+pub(crate) fn restrict_to_owner(path: &Path) -> io::Result<bool> {
+    const STICKY: u32 = 0o1000;
+    const GROUP_AND_OTHERS: u32 = 0o077;
+    let metadata = fs::metadata(path)?;
+    let mode = metadata.mode() & 0o7777;
+    if metadata.uid() != geteuid().as_raw() || mode & STICKY != 0 {
+        return Ok(false);
+    }
+    if mode & GROUP_AND_OTHERS != 0 {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !GROUP_AND_OTHERS))?;
+    }
+    Ok(true)
 }
 
 /// A handle to a thread that processes a queue.

@@ -21,6 +21,12 @@ use tonic::transport::server::Connected;
 
 pub(crate) use llm_config_simdisk::{fs, os};
 
+/// Does nothing, because the simulated disk has no permissions.
+#[allow(clippy::unnecessary_wraps, reason = "the signature matches the real platform's")]
+pub(crate) fn restrict_to_owner(_path: &Path) -> io::Result<bool> {
+    Ok(true)
+}
+
 /// The environment in which simulated nodes run. All methods are called from within a node.
 pub trait World: Send + Sync {
     /// Connects to another node.

@@ -116,6 +116,7 @@ impl Directory {
             }
         }
         let identity = directory.read_or_create_identity(node_id)?;
+        directory.make_private();
         Ok((directory, identity))
     }
 
@@ -145,6 +146,34 @@ impl Directory {
             Err(TryLockError::Error(error)) => return Err(lock_error(error)),
         }
         Ok(Self { root: root.to_owned(), node_id: 0, corruption: watch::Sender::new(None), lock })
+    }
+
+    /// Keeps other users from reading the data. A failure is only logged, because some file systems
+    /// don't support permissions.
+    pub(crate) fn make_private(&self) {
+        if let Err(error) = self.restrict_permissions() {
+            let data_dir = self.root.display();
+            tracing::warn!(%error, %data_dir, "failed to make the data directory private; restrict it with chmod 700");
+        }
+    }
+
+    fn restrict_permissions(&self) -> io::Result<()> {
+        if platform::restrict_to_owner(&self.root)? {
+            return Ok(());
+        }
+        // The directory isn't the node's own, as with `fsGroup` on Kubernetes, so restrict the
+        // subdirectories that contain data. The server's umask covers those that it creates later.
+        for entry in fs::read_dir(&self.root)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            let is_generated =
+                GENERATED_PREFIXES.iter().any(|prefix| is_generated_name(&name, prefix));
+            if is_generated || name == "log" || name == "backups" {
+                platform::restrict_to_owner(&entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn root(&self) -> &Path {
@@ -460,6 +489,36 @@ mod tests {
             Err(StartError::DataDir(message)) => message,
             other => panic!("expected a data directory error, got {other:?}"),
         }
+    }
+
+    #[test]
+    fn open_makes_data_private() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let set_mode = |path: &Path, mode| {
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+        };
+        let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("data");
+        let (directory, _) = Directory::open(&root, 1).unwrap();
+        let subdirectories = [directory.log(), directory.fresh("state"), root.join("unrelated")];
+        drop(directory);
+        assert_eq!(mode(&root), 0o700);
+
+        set_mode(&root, 0o755);
+        drop(Directory::open(&root, 1).unwrap());
+        assert_eq!(mode(&root), 0o700);
+
+        // A shared directory is treated like another user's, which only root could create.
+        set_mode(&root, 0o1777);
+        for path in &subdirectories {
+            fs::create_dir(path).unwrap();
+            set_mode(path, 0o755);
+        }
+        drop(Directory::open(&root, 1).unwrap());
+        assert_eq!(mode(&root), 0o777);
+        assert_eq!(subdirectories.map(|path| mode(&path)), [0o700, 0o700, 0o755]);
     }
 
     #[test]

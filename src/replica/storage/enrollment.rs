@@ -148,12 +148,14 @@ impl Enrollment {
         directory.write_file(JOINING, joining.as_bytes())
     }
 
-    /// Creates the directory if necessary and checks that it can be locked and written.
+    /// Creates the directory if necessary, checks that it can be locked and written, and makes it
+    /// private.
     ///
     /// # Errors
     /// Fails if the directory is in use or is not writable.
     pub fn check_writable(root: &Path) -> Result<(), StartError> {
-        Directory::lock(root).map(drop)
+        Directory::lock(root)?.make_private();
+        Ok(())
     }
 
     /// Restores `backup` into an empty node's directory, as the only member of a new cluster.
