@@ -8,7 +8,8 @@
 #   gRPC API        50051, 50052, 50053
 #   node 1 metrics  9090
 #
-# COMPOSE_PROFILES=monitoring adds these services:
+# COMPOSE_PROFILES=monitoring adds these services. They don't require a login, so they are always
+# published on loopback:
 #
 #   Prometheus      9091
 #   Alertmanager    9093
@@ -193,7 +194,7 @@ services:
     restart: unless-stopped
     networks: [cluster]
     # Host port 9090 is used by the first node.
-    ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:9091:9090"]
+    ports: ["127.0.0.1:9091:9090"]
     volumes:
       - ./monitoring/prometheus:/etc/prometheus:ro
       - prometheus:/prometheus
@@ -219,7 +220,7 @@ services:
         exec /bin/alertmanager --config.file=/alertmanager/alertmanager.yml --storage.path=/alertmanager --cluster.listen-address=
     restart: unless-stopped
     networks: [cluster]
-    ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:9093:9093"]
+    ports: ["127.0.0.1:9093:9093"]
     volumes:
       - ./monitoring/alertmanager:/etc/alertmanager:ro
       # A relative path starts at this file's directory. A new clone doesn't have the default
@@ -250,7 +251,7 @@ services:
     image: ${GRAFANA_IMAGE:-grafana/grafana:12.4.18}
     restart: unless-stopped
     networks: [cluster]
-    ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:3000:3000"]
+    ports: ["127.0.0.1:3000:3000"]
     environment:
       # Allow anonymous read-only access. Editing requires the admin password.
       GF_AUTH_ANONYMOUS_ENABLED: "true"

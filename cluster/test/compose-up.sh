@@ -111,6 +111,9 @@ verify_configuration() {
         fail "the project name must not depend on the directory"
     [[ $(docker compose config --services) != *grafana* ]] || fail "monitoring must be optional"
     [[ $(COMPOSE_PROFILES=monitoring docker compose config --services) == *grafana* ]] || fail "monitoring is missing"
+    COMPOSE_PROFILES=monitoring docker compose config --format json |
+        jq -e '[.services | .prometheus, .alertmanager, .grafana | .ports[].host_ip] | unique == ["127.0.0.1"]' >/dev/null ||
+        fail "monitoring must ignore PUBLISH_ADDRESS"
     [[ $(AWS_ACCESS_KEY_ID=personal docker compose config) != *personal* ]] || fail "the shell's credentials reach a container"
 }
 

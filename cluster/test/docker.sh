@@ -370,6 +370,8 @@ require_plugin compose 2.40.1
 build_images
 # Use another project directory, so that the nodes don't receive the variables in the checkout's .env.
 install -D -m 644 compose.yaml "$COMPOSE_FILE"
+# Move the monitoring ports to the test's own loopback address, because a local cluster also uses port 9091.
+sed -i "/ports:/s/\"127.0.0.1:/\"$PUBLISH_ADDRESS:/" "$COMPOSE_FILE"
 ln -s "$PWD"/{cluster,monitoring} "$work/project"
 # Configure a channel with an unreachable URL. The test only checks that Alertmanager loads it.
 mkdir "$ALERT_CHANNELS_DIR"
